@@ -12,8 +12,8 @@
 
 mod actor;
 pub(crate) mod config;
+mod departure;
 mod instance;
-mod rejoin;
 mod resources;
 mod settings_check;
 mod task_monitor;
@@ -27,8 +27,8 @@ use tokio::sync::SetOnce;
 
 pub use self::actor::ClusterState;
 use crate::cluster::config::{ClusterConfig, ConfigError};
+use crate::node::Role;
 use crate::node::context::ClusterContext;
-use crate::node::{Change, Role};
 use crate::runtime::boxed::{BoxFuture, SyncFuture};
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::tasks::TaskPanic;
@@ -104,16 +104,10 @@ pub struct Internal(NodeSignal);
 
 #[derive(Debug)]
 enum NodeSignal {
-    /// This node was fenced: it shuts down immediately or rejoins, as configured.
-    Fenced,
-    /// An operator command requires a new node instance.
-    Change(Change),
-    /// This member alone cannot read the storage backend.
-    Withdraw,
-    /// The rejoin task has finished.
-    Rejoined,
-    /// The shutdown task has finished.
-    Stopped,
+    /// A node instance has begun its departure.
+    Departing,
+    /// The task of that departure has finished.
+    Departed,
     /// The health check server has panicked.
     Panicked(TaskPanic),
 }

@@ -1,16 +1,9 @@
 //! Layer 7: the API for writing grains, and the runtime that executes them.
 //!
 //! A grain is a virtual actor: a message to a [`ClusterIdentity`] activates it on the member that owns the identity. An
-//! activation handles one message at a time. It runs in a lightweight cell:
-//!
-//! ```text
-//!   Activating ──► Warm ◄──► Cold          Warm: a task runs turns, or waits for messages
-//!        │           │         │           Cold: no task, no queue memory; the next message makes it warm
-//!        │           ▼         │
-//!        │        Draining ◄───┘           Draining: rejects new messages, handles the queued ones,
-//!        │           │                               then runs `on_deactivate`
-//!        └────────► Gone                   Gone: only now can the identity be activated again
-//! ```
+//! activation handles one message at a time. It runs in a lightweight cell, which is *warm* while it has a task, and
+//! *cold* otherwise. [`gristmill_core::placement::deactivation`] has the phases and the causes of its end. Only after
+//! that end can the identity be activated again.
 //!
 //! The rest of a node accesses a cell only through its [`ActivationHandle`](crate::call::ActivationHandle).
 //! [`Kind::actor`] hosts a ractor actor behind the same trait.
@@ -48,6 +41,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::SystemTime;
 
 use futures_util::FutureExt as _;
+use gristmill_core::placement::deactivation::Ending;
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity};
 use gristmill_storage::{Sql, SqlRow, StorageError};
 use smol_str::SmolStr;
@@ -143,8 +137,6 @@ struct Background {
     streams: Option<Arc<stream::Streams>>,
     ended: bool,
     parcels: Option<Box<moving::Parcels>>,
-    departure: moving::Departure,
-    has_begun_on_deactivate: bool,
 }
 
 #[derive(Debug, Default)]
@@ -298,7 +290,7 @@ impl GrainContext {
         let node = self.cluster.instance();
         loop {
             tokio::time::sleep(node.config.timing.sweep).await;
-            if lock(&self.background).ended || node.is_stopping() || self.has_tasks() {
+            if lock(&self.background).ended || node.departure.has_begun() || self.has_tasks() {
                 return;
             }
             node.telemetry.statistics.unhandled.prolong(&self.identity.kind, "");
@@ -494,12 +486,17 @@ impl GrainContext {
     }
 
     /// Reports the end of the activation, with the parcel that it leaves.
-    fn ended(&self, ended: Ended) {
+    fn ended(&self, ended: Ended, ending: Ending) {
         let node = self.cluster.instance();
         let Some(parts) = node.parts() else { return };
-        match self.take_parcel() {
+        match self.take_parcel(ending) {
             Some(parcel) => parts.directory.parked(node, ended, &self.identity, parcel),
-            None => parts.directory.ended(node, ended),
+            None => {
+                if matches!(ended, Ended::Deactivated(..)) && self.known_driver().is_some_and(|it| it.has_record()) {
+                    node.telemetry.tally.count_stored(&self.identity);
+                }
+                parts.directory.ended(node, ended);
+            }
         }
     }
 

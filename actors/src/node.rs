@@ -3,6 +3,7 @@
 //! This layer imports no actor, so that each actor can be understood on its own.
 
 pub(crate) mod context;
+mod departure;
 mod inbox;
 pub(crate) mod index;
 mod message;
@@ -15,11 +16,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use gristmill_core::membership::links::Links;
 use gristmill_core::membership::witness::StorageAccess;
+use gristmill_core::placement::deactivation::Cause;
 use gristmill_core::placement::moves::SealedParcel;
 use gristmill_core::placement::{Location, Rendezvous, Unresolved};
 use gristmill_core::request::{NotDeliveredReason, RetryBudget};
@@ -31,8 +32,8 @@ use rustc_hash::FxBuildHasher;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
+use self::departure::SharedDeparture;
 pub(crate) use self::inbox::{Inbox, MAX_PEER_MESSAGES, PeerRequest, not_delivered};
 pub use self::message::MemberInfo;
 pub(crate) use self::message::{
@@ -47,8 +48,6 @@ use self::tables::cpu::CpuLoad;
 use self::tables::failed_starts::FailedStarts;
 pub(crate) use self::tables::in_flight::Entered;
 use self::tables::in_flight::InFlight;
-pub(crate) use self::tables::jobs::JobPhase;
-use self::tables::jobs::JobSupervisors;
 pub(crate) use self::tables::lease::Lease;
 pub(crate) use self::tables::locations::{CachedPid, Pid, PidCache, RemoteEntry};
 use self::tables::memory::{MemoryActivity, key_filter_memory};
@@ -78,8 +77,8 @@ use crate::runtime::counts::Counts;
 use crate::runtime::hash::ConcurrentMap;
 use crate::runtime::sync::lock;
 use crate::telemetry::Telemetry;
-use crate::telemetry::event::{ClusterEvent, Events, FenceReason};
-use crate::telemetry::statistics::{BrokenLink, Statistics, Withdrawal};
+use crate::telemetry::event::{ClusterEvent, Events};
+use crate::telemetry::statistics::{BrokenLink, Statistics};
 
 /// Whether a node owns grains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,13 +87,6 @@ pub(crate) enum Role {
     Member,
     /// Only makes calls.
     Client,
-}
-
-/// Why a member withdraws.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WithdrawalCause {
-    Storage,
-    BrokenLink,
 }
 
 /// The reason and expiry of a block, as reported to the blocked member.
@@ -142,9 +134,8 @@ pub(crate) struct Node {
     pub(crate) streamed_grains: Counts<u64>,
     pub(crate) stream_readers: StreamPeers<ReaderNode>,
     pub(crate) stream_sources: StreamPeers<SourceNode>,
-    /// Interrupts the streams that this node reads, whose idle pulls its shutdown would otherwise wait for.
-    pub(crate) end_of_streams: CancellationToken,
-    pub(crate) jobs: JobSupervisors,
+    /// The supervisors of jobs, by the kind of their grain. They outlive their activations.
+    pub(crate) job_supervisors: Counts<String>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) cpu: CpuLoad,
     pub(crate) permits: Permits,
@@ -170,7 +161,6 @@ pub(crate) struct Node {
     next_request: AtomicU64,
     /// The hash of the last topology on which all members were seen to agree.
     pub(crate) agreed: AtomicU64,
-    fenced: OnceLock<FenceReason>,
     /// Whether this node may activate grains. False until its cluster is known to own the storage backend.
     pub(crate) may_activate: AtomicBool,
     /// Whether all members use the witness, which then alone decides on evictions. Written only by the member list.
@@ -186,49 +176,26 @@ pub(crate) struct Node {
     pub(crate) links: Mutex<Links>,
     /// Written only by the check of the links.
     pub(crate) broken_links: ArcSwap<BTreeMap<MemberId, BrokenLink>>,
-    pub(crate) withdrawal: ArcSwapOption<Withdrawal>,
-    /// Cancelled shortly before a grace period ends. The flushes that are still in flight then move with their grains.
-    pub(crate) end_of_flushes: CancellationToken,
-    /// Cancels the commits of a member that has withdrawn.
-    pub(crate) end_of_commits: CancellationToken,
     /// Whether this node has marked the indexes that it lacks as outdated. It must do so before loading any state.
     pub(crate) has_checked_indexes: AtomicBool,
-    /// The live members of another cluster that use this node's storage backend. If set, this node stops.
-    storage_used_by: OnceLock<String>,
     /// The reason why no member is reachable. Written only by the member list.
     isolated: ArcSwapOption<String>,
-    stopping: AtomicBool,
-    /// Set if the node hands over its grains before stopping, as in a graceful shutdown.
-    pub(crate) is_draining: AtomicBool,
+    pub(crate) departure: SharedDeparture,
     pub(crate) wind_down: WindDown,
-    /// Set if a new instance will follow this one, because the member is draining, resuming hosting or withdrawing.
-    pub(crate) is_restarting: AtomicBool,
     /// The next instance of this node, with another id.
     successor: OnceLock<Arc<Node>>,
 }
 
 /// The handles to the system actors of a node.
 pub(crate) struct Parts {
-    /// Notifies the root actor that this node was fenced.
-    pub(crate) fenced: Box<dyn Fn() + Send + Sync>,
-    /// Notifies the root actor that this member withdraws.
-    pub(crate) withdraw: Box<dyn Fn() + Send + Sync>,
-    /// Asks the root actor to start a new instance.
-    pub(crate) change: Box<dyn Fn(Change) + Send + Sync>,
+    /// Notifies the root actor that a departure has begun.
+    pub(crate) departs: Box<dyn Fn() + Send + Sync>,
     pub(crate) member_list: Inbox<MemberListMessage>,
     pub(crate) gossip: Inbox<GossipMessage>,
     pub(crate) placement: Inbox<PlacementMessage>,
     pub(crate) directory: Arc<dyn Activator>,
     pub(crate) pid_cache: Inbox<PidCacheMessage>,
     pub(crate) delivery: Inbox<DeliveryMessage>,
-}
-
-/// A request to restart a member as a new instance that does or does not host grains.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Change {
-    pub(crate) hosts: bool,
-    /// The grace period for the grains and calls of the current instance.
-    pub(crate) grace: Duration,
 }
 
 /// Activates the grains that this node owns. It is called directly, so an activation needs no message to an actor.
@@ -269,7 +236,7 @@ pub(crate) trait Activator: Send + Sync {
     fn discard(&self, node: &Arc<Node>, merge: Option<TopologyVersion>);
 
     /// Stops all grains and prevents new activations.
-    fn halt(&self, node: &Arc<Node>);
+    fn halt(&self, node: &Arc<Node>, cause: Cause);
 
     /// Stops activating grains and answering callers. This breaks the reference cycle with the node.
     fn close(&self);
@@ -301,9 +268,7 @@ impl Node {
             roster_read_begun: Notify::new(),
             links: Mutex::default(),
             broken_links: ArcSwap::default(),
-            withdrawal: ArcSwapOption::empty(),
-            end_of_flushes: CancellationToken::new(),
-            end_of_commits: CancellationToken::new(),
+            departure: SharedDeparture::new(&config, !me.kinds.contains(DRAINED)),
             me,
             role,
             config,
@@ -321,15 +286,13 @@ impl Node {
             streamed_grains: Counts::default(),
             stream_readers: StreamPeers::default(),
             stream_sources: StreamPeers::default(),
-            end_of_streams: CancellationToken::new(),
-            jobs: JobSupervisors::default(),
+            job_supervisors: Counts::default(),
             permits: Permits::default(),
             wakes: Wakes::default(),
             background_targets: BackgroundTargets::default(),
             last_departure: AtomicU64::new(wall_clock()),
             #[cfg(feature = "serde")]
             reads: Default::default(),
-            is_restarting: AtomicBool::new(false),
             blocks: ArcSwap::default(),
             other_settings: ArcSwap::default(),
             storage_warnings: ArcSwap::default(),
@@ -339,15 +302,11 @@ impl Node {
             parts: OnceLock::new(),
             next_request: AtomicU64::new(1),
             agreed: AtomicU64::new(0),
-            fenced: OnceLock::new(),
             may_activate: AtomicBool::new(without_storage),
             is_witness_in_charge: AtomicBool::new(false),
             witness_outage: ArcSwapOption::empty(),
             has_checked_indexes: AtomicBool::new(false),
-            storage_used_by: OnceLock::new(),
             isolated: ArcSwapOption::empty(),
-            stopping: AtomicBool::new(false),
-            is_draining: AtomicBool::new(false),
             wind_down: WindDown::default(),
             successor: OnceLock::new(),
         }
@@ -390,6 +349,14 @@ impl Node {
         Some(Arc::clone(&*self.activations.get(&activation)?))
     }
 
+    /// The local activations that meet a condition, in an order that a simulation can repeat.
+    pub(crate) fn activations_where(&self, condition: impl Fn(&dyn ActivationHandle) -> bool) -> Vec<ActivationId> {
+        let mut activations: Vec<_> = self.activations.iter().map(|handle| *handle.key()).collect();
+        activations.retain(|id| self.activation_handle(*id).is_some_and(|handle| condition(&*handle)));
+        activations.sort_unstable();
+        activations
+    }
+
     /// Returns the PID of a local activation.
     pub(crate) fn local_pid(&self, activation: ActivationId) -> Option<Pid> {
         Some(Pid::Local { activation, handle: self.activation_handle(activation)? })
@@ -409,71 +376,12 @@ impl Node {
         }
     }
 
-    /// Stops every grain at its next await and prevents new activations, because other members may be about to activate
-    /// them. Queued messages are returned, `on_deactivate` does not run, and callers are asked to retry.
-    pub(crate) fn fence(self: &Arc<Self>, reason: FenceReason) {
-        self.fenced.get_or_init(|| reason);
-        self.halt();
-    }
-
-    fn halt(self: &Arc<Self>) {
-        self.jobs.advance(JobPhase::Stopped);
-        if let Some(parts) = self.parts() {
-            parts.directory.halt(self);
-        }
-        self.pids.clear();
-    }
-
-    /// The reason why this node was fenced, if it was.
-    pub(crate) fn fenced(&self) -> Option<&FenceReason> {
-        self.fenced.get()
-    }
-
-    /// Stops every grain like [`fence`](Self::fence), because live members of another cluster use the storage backend.
-    pub(crate) fn halt_for_storage_conflict(self: &Arc<Self>, others: String) {
-        self.storage_used_by.get_or_init(|| others);
-        self.halt();
-    }
-
-    /// Hands over the grains, because other members can serve them and this one cannot.
-    pub(crate) fn withdraw(&self, cause: WithdrawalCause, reason: String) {
-        let has_broken_link = cause == WithdrawalCause::BrokenLink;
-        let withdrawal =
-            Withdrawal { address: self.me.address.to_string(), since: wall_clock(), reason, has_broken_link };
-        self.withdrawal.store(Some(Arc::new(withdrawal)));
-        if let Some(parts) = self.parts() {
-            (parts.withdraw)();
-        }
-    }
-
-    /// Replaces the reason for the withdrawal with a more recent error.
-    pub(crate) fn update_withdrawal(&self, reason: String) {
-        if let Some(withdrawal) = self.withdrawal.load_full() {
-            self.withdrawal.store(Some(Arc::new(Withdrawal { reason, ..Withdrawal::clone(&withdrawal) })));
-        }
-    }
-
-    /// Whether this instance is a member that withdraws, or the client that follows it.
-    pub(crate) fn is_withdrawn(&self) -> bool {
-        self.withdrawal.load().is_some()
-    }
-
-    /// Whether it [is withdrawn](Self::is_withdrawn) because it cannot use the storage backend.
-    pub(crate) fn has_lost_storage(&self) -> bool {
-        self.withdrawal.load().as_ref().is_some_and(|withdrawal| !withdrawal.has_broken_link)
-    }
-
     /// The backend as the control plane of this node uses it.
     pub(crate) fn control_store(&self, store: &Store) -> ControlStore {
         match self.role {
             Role::Member => ControlStore::of_member(store, &self.config.control, &self.runtime),
             Role::Client => ControlStore::of_client(store),
         }
-    }
-
-    /// The members of another cluster that forced this node to stop, if any.
-    pub(crate) fn storage_used_by(&self) -> Option<&String> {
-        self.storage_used_by.get()
     }
 
     /// Records and publishes that this node is isolated for this reason or, with `None`, that the isolation has ended.
@@ -491,18 +399,9 @@ impl Node {
         self.isolated.load_full()
     }
 
-    /// Records that the system actors are about to stop.
-    pub(crate) fn set_stopping(&self) {
-        self.stopping.store(true, Ordering::SeqCst);
-    }
-
     /// Whether this member hosts grains. False if it is drained.
     pub(crate) fn hosts(&self) -> bool {
         !self.me.kinds.contains(DRAINED)
-    }
-
-    pub(crate) fn is_stopping(&self) -> bool {
-        self.stopping.load(Ordering::SeqCst)
     }
 
     /// Redirects the holders of this instance to the next one. Called once per instance.

@@ -29,6 +29,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use gristmill_core::departure::Activity;
 use gristmill_core::transaction::into_canonical;
 use gristmill_messages::cluster::DeactivationRequest;
 use gristmill_messages::remote::SystemActor;
@@ -395,7 +396,7 @@ impl GrainRef {
     /// deadline, because reading the clock would be a large part of its cost.
     fn try_tell(&self, outgoing: &impl Outgoing) -> bool {
         let node = self.cluster.node();
-        if node.config.propagator.is_some() || node.in_flight.is_closed() {
+        if node.config.propagator.is_some() || node.departure.has_ended(Activity::Calls) {
             return false;
         }
         let cached_pid = self.cached_pid.as_ref().and_then(LastPid::load);

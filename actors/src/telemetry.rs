@@ -3,7 +3,7 @@
 pub(crate) mod activity;
 pub(crate) mod event;
 pub(crate) mod incidents;
-mod losses;
+pub(crate) mod losses;
 pub(crate) mod metrics;
 pub(crate) mod observer;
 pub(crate) mod statistics;
@@ -41,6 +41,7 @@ pub(crate) struct Telemetry {
     #[cfg(feature = "serde")]
     pub(crate) losses: throttle::Distinct,
     pub(crate) durable_calls: Mutex<CountedCalls>,
+    pub(crate) tally: losses::Tally,
 }
 
 /// The durable calls in the slots that a member sweeps.
@@ -82,6 +83,7 @@ impl Telemetry {
             #[cfg(feature = "serde")]
             losses: throttle::Distinct::default(),
             durable_calls: Mutex::default(),
+            tally: losses::Tally::default(),
         }
     }
 

@@ -57,9 +57,7 @@ pub(crate) fn of(me: Member, config: &ClusterConfig) -> Arc<Node> {
 /// System actors that drop their messages.
 pub(crate) async fn parts(directory: Arc<dyn Activator>) -> Parts {
     Parts {
-        fenced: Box::new(|| {}),
-        withdraw: Box::new(|| {}),
-        change: Box::new(|_| {}),
+        departs: Box::new(|| {}),
         member_list: sink().await.0,
         gossip: sink().await.0,
         placement: sink().await.0,

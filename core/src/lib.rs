@@ -14,7 +14,11 @@ extern crate alloc;
 #[doc(hidden)]
 pub mod admission;
 pub mod alarm;
+#[doc(hidden)]
+pub mod departure;
 pub mod gossip;
+#[doc(hidden)]
+pub mod grace;
 pub mod member;
 pub mod membership;
 pub mod outbox;

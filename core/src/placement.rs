@@ -15,6 +15,8 @@
 
 pub mod activations;
 mod clock;
+#[doc(hidden)]
+pub mod deactivation;
 pub mod handover;
 #[doc(hidden)]
 pub mod memory;

@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_core::placement::deactivation::{Cause, Ending, Start};
 use gristmill_core::placement::memory::{MemoryUse, Reclaim};
 use gristmill_core::placement::{DeactivationReason, Unresolved};
 use gristmill_core::request::{Failure, NotDeliveredReason};
@@ -38,23 +39,11 @@ pub(crate) trait ActivationHandle: Debug + Send + Sync {
     /// [`Backlog`](crate::node::Backlog) has its own limit.
     fn deliver_late(&self, envelope: Envelope) -> Result<(), Refused>;
 
-    /// Refuses new messages from now on, handles what is queued, deactivates, and reports [`Ended`].
-    fn drain(&self, reason: DeactivationReason);
+    /// Applies the [rule](Cause::rule) of a cause. The activation reports [`Ended`] when it is gone.
+    fn end(&self, cause: Cause, start: Start);
 
-    /// Refuses new messages, answers all callers, cancels the running turn at its next await, and reports [`Ended`].
-    /// Does not run `on_deactivate`. An idle grain may remain until the next [`drain`](Self::drain).
-    fn stop(&self);
-
-    /// Gives up the unsaved state, because a successor may load the stored one. Otherwise a grain that is
-    /// [stopped](Self::stop) flushes before it ends.
-    fn abandon(&self) {}
-
-    /// Refuses new messages. The running turn may finish, but no other starts, and `on_deactivate` does not run. The
-    /// queued messages are returned when the activation ends, for which a [`drain`](Self::drain) must follow.
-    fn discard(&self);
-
-    /// Someone has asked the grain to stop, so it does not keep its memory even if it is moving.
-    fn forgo_memory(&self) {}
+    /// The effect of the causes so far.
+    fn ending(&self) -> Ending;
 
     /// Adds to the grain's parcel. Called once when a grain that was active ends, after its last commit.
     fn pack(&self) {}
@@ -63,12 +52,8 @@ pub(crate) trait ActivationHandle: Debug + Send + Sync {
     /// kind has passed. If so, the grain may already refuse messages and must be drained.
     fn sweep(&self, interval: Duration) -> bool;
 
-    /// Makes an idle grain refuse messages if its [`sweep`](Self::sweep) has not, because its drain may be queued.
-    fn retire(&self) {}
-
-    /// Shortly before a shutdown stops all grains, stops this one if it needs the remaining time to store its state.
-    /// Returns whether it has done so.
-    fn preempt(&self) -> bool {
+    /// Whether the grain needs the last part of a grace period to store or move its state.
+    fn needs_reserve(&self) -> bool {
         false
     }
 

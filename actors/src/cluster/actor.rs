@@ -1,26 +1,23 @@
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::sync::Arc;
 
 use futures_util::FutureExt as _;
-use gristmill_messages::{MemberId, logging};
+use gristmill_core::departure::{Cause, Stage};
+use gristmill_messages::logging;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
-use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::call::reserved::is_reserved;
 use crate::cluster::config::ClusterConfig;
-use crate::cluster::instance::{Instance, check_interrupted_drain, check_lost_states};
-use crate::cluster::rejoin::{Rejoin, RejoinCause, RejoinResult};
+use crate::cluster::departure::{Departed, depart};
+use crate::cluster::instance::Instance;
 use crate::cluster::resources::ResourceGuard;
 use crate::cluster::{
     ClusterActor, ClusterArguments, ClusterMessage, ExitStatus, Internal, NodeSignal, Shutdown, ShutdownError,
     StartError,
 };
 use crate::node::context::ClusterContext;
-use crate::node::settings::OnEviction;
-use crate::node::{Change, JobPhase, Role};
+use crate::node::{Node, Role};
 use crate::runtime::boxed::{BoxFuture, SyncFuture};
 use crate::runtime::control::ControlThread;
 use crate::runtime::tasks::{Tasks, spawn_boxed};
@@ -38,8 +35,10 @@ pub struct ClusterState(Arc<Mutex<Option<RootState>>>);
 #[derive(Debug)]
 struct RootState {
     phase: NodePhase,
-    /// A change that was requested between two node instances.
-    next_change: Option<Change>,
+    /// The shutdown that was requested. It also applies to an instance that has just rejoined.
+    shutdown: Option<Cause>,
+    /// The failure of a part that has caused it.
+    failure: Result<(), ShutdownError>,
     context: ClusterContext,
     events: Events,
     health: Health,
@@ -57,18 +56,9 @@ struct RootState {
 #[derive(Debug)]
 enum NodePhase {
     Running(Box<Instance>),
-    /// Between two node instances, until [`NodeSignal::Rejoined`]. The guards cancel the tokens of [`Rejoin`].
-    Rejoining {
-        next: JoinHandle<RejoinResult>,
-        old: MemberId,
-        cause: RejoinCause,
-        end: DropGuard,
-        shutdown_grace: Arc<OnceLock<Duration>>,
-        grace_expired: DropGuard,
-    },
-    /// Until [`NodeSignal::Stopped`]. Dropping the guard interrupts the drain.
-    Stopping(JoinHandle<Result<(), ShutdownError>>, Option<DropGuard>),
-    Stopped,
+    /// Until [`NodeSignal::Departed`]. The task has the instance, so that this actor can pass it a shutdown.
+    Departing(Arc<Node>, JoinHandle<Departed>),
+    Stopped(Result<(), ShutdownError>),
 }
 
 // A crate that spawns this actor compiles these methods, so each only awaits a boxed future.
@@ -158,7 +148,8 @@ impl ClusterState {
             }
             let state = RootState {
                 phase: NodePhase::Running(Box::new(instance)),
-                next_change: None,
+                shutdown: None,
+                failure: Ok(()),
                 context,
                 events,
                 health,
@@ -184,15 +175,11 @@ impl ClusterState {
                 }
                 ClusterMessage::Shutdown(how, reply) => {
                     state.waiting.push(reply);
-                    state.shut_down(&myself, how, Ok(()));
+                    state.shut_down(&myself, how);
                 }
                 ClusterMessage::Internal(Internal(signal)) => match signal {
-                    NodeSignal::Fenced if state.rejoins() => state.rejoin(myself, RejoinCause::Eviction),
-                    NodeSignal::Fenced => state.shut_down(&myself, Shutdown::immediate(), Ok(())),
-                    NodeSignal::Change(change) => state.change(myself, change),
-                    NodeSignal::Withdraw => state.withdraw(myself),
-                    NodeSignal::Rejoined => state.rejoined(myself).await,
-                    NodeSignal::Stopped => myself.stop(None),
+                    NodeSignal::Departing => state.drive_departure(&myself),
+                    NodeSignal::Departed => state.finish_departure(&myself).await,
                     NodeSignal::Panicked(panic) => state.part_failed(&myself, "health checks", panic.to_string()),
                 },
             }
@@ -206,10 +193,13 @@ impl ClusterState {
             let Some(state) = &mut *state else { return };
             // The actor may have been stopped directly, without a shutdown.
             state.warn_of_abrupt_stop();
-            state.shut_down(&myself, state.on_stop.unwrap_or(Shutdown::immediate()), Ok(()));
-            let how = match std::mem::replace(&mut state.phase, NodePhase::Stopped) {
-                NodePhase::Stopping(stopped, _drain) => stopped.await.unwrap_or(Err(ShutdownError::Aborted)),
-                _ => Err(ShutdownError::Aborted),
+            state.shut_down(&myself, state.on_stop.unwrap_or(Shutdown::immediate()));
+            let how = loop {
+                match &state.phase {
+                    NodePhase::Stopped(how) => break state.failure.clone().and(how.clone()),
+                    NodePhase::Departing(..) => state.finish_departure(&myself).await,
+                    NodePhase::Running(_) => unreachable!("a shutdown makes each instance depart"),
+                }
             };
             state.checks.shutdown().await;
             state.finish(how.clone());
@@ -250,7 +240,7 @@ impl ClusterState {
 impl RootState {
     /// Warns if ractor's `stop` or `drain` is about to cut grains off, and the program has not chosen that.
     fn warn_of_abrupt_stop(&self) {
-        let is_halted = *self.context.node().jobs.phase.borrow() == JobPhase::Stopped;
+        let is_halted = self.context.node().departure.state().stage() > Stage::Draining;
         if self.on_stop.is_some() || is_halted {
             return;
         }
@@ -265,154 +255,80 @@ impl RootState {
         }
     }
 
-    /// Whether an eviction leads to a rejoin. An eviction that is reported during a rejoin is stale.
-    fn rejoins(&self) -> bool {
+    /// The instance whose departure a shutdown begins or changes.
+    fn node(&self) -> Option<&Arc<Node>> {
         match &self.phase {
-            NodePhase::Running(instance) => {
-                instance.node.fenced().is_some() && instance.node.config.on_eviction == OnEviction::Rejoin
-            }
-            NodePhase::Rejoining { .. } => true,
-            NodePhase::Stopping(..) | NodePhase::Stopped => false,
+            NodePhase::Running(instance) => Some(&instance.node),
+            NodePhase::Departing(node, _) => Some(node),
+            NodePhase::Stopped(_) => None,
         }
     }
 
-    fn change(&mut self, myself: ActorRef<ClusterMessage>, change: Change) {
-        match &self.phase {
-            NodePhase::Running(instance)
-                if instance.node.hosts() != change.hosts && instance.node.fenced().is_none() =>
-            {
-                instance.node.is_restarting.store(true, Ordering::SeqCst);
-                self.rejoin(myself, RejoinCause::Command(change));
-            }
-            // Other nodes learn of the next instance before this actor does.
-            NodePhase::Rejoining { .. } => self.next_change = Some(change),
-            NodePhase::Running(instance) if instance.node.fenced().is_some() => self.next_change = Some(change),
-            NodePhase::Running(_) | NodePhase::Stopping(..) | NodePhase::Stopped => {}
-        }
-    }
-
-    fn withdraw(&mut self, myself: ActorRef<ClusterMessage>) {
-        if let NodePhase::Running(instance) = &self.phase
-            && instance.node.is_withdrawn()
-            && instance.node.fenced().is_none()
-        {
-            instance.node.is_restarting.store(true, Ordering::SeqCst);
-            self.rejoin(myself, RejoinCause::Withdrawal);
-        }
-    }
-
-    /// Runs in a task, so that a shutdown can cancel it.
-    fn rejoin(&mut self, root: ActorRef<ClusterMessage>, cause: RejoinCause) {
-        self.phase = match std::mem::replace(&mut self.phase, NodePhase::Stopped) {
-            NodePhase::Running(instance)
-                if !matches!(cause, RejoinCause::Eviction) || instance.node.fenced().is_some() =>
-            {
-                let notifier = NotifyOnDrop { root: root.clone(), signal: NodeSignal::Rejoined };
-                let old = instance.node.me.id;
-                let shutdown_grace = Arc::default();
-                let rejoin = Rejoin {
-                    root,
-                    end: CancellationToken::new(),
-                    shutdown_grace: Arc::clone(&shutdown_grace),
-                    grace_expired: CancellationToken::new(),
-                };
-                let end = rejoin.end.clone().drop_guard();
-                let grace_expired = rejoin.grace_expired.clone().drop_guard();
-                let next = tokio::spawn(async move {
-                    let _notifier = notifier;
-                    match cause {
-                        RejoinCause::Command(change) => rejoin.after_drain(instance, change).await,
-                        RejoinCause::Withdrawal => rejoin.after_withdrawal(instance).await,
-                        RejoinCause::Eviction => rejoin.after_eviction(instance).await,
-                    }
-                });
-                NodePhase::Rejoining { next, old, cause, end, shutdown_grace, grace_expired }
-            }
-            phase => phase,
-        };
-    }
-
-    async fn rejoined(&mut self, myself: ActorRef<ClusterMessage>) {
-        self.phase = match std::mem::replace(&mut self.phase, NodePhase::Stopped) {
-            NodePhase::Rejoining { next, old, cause, .. } => match next.await {
-                Ok(Ok(Some(next))) => {
-                    let new = next.node.me.id;
-                    next.node.telemetry.event(match cause {
-                        RejoinCause::Eviction | RejoinCause::Command(_) => ClusterEvent::Rejoined { old, new },
-                        // Programs subscribe again on `Rejoined`, and would then receive each message twice.
-                        RejoinCause::Withdrawal => ClusterEvent::WithdrawalEnded { old, new },
-                    });
-                    NodePhase::Running(next)
-                }
-                // The task panicked: only a shutdown cancels it, and that would have left this phase.
-                Ok(_) | Err(_) => NodePhase::Stopped,
-            },
-            phase => phase,
-        };
-
-        match &self.phase {
-            NodePhase::Running(instance) => {
-                if let Some(part) = instance.stopped_part() {
-                    self.part_failed(&myself, part, "it stopped while the node was rejoining".into());
-                } else if instance.node.fenced().is_some() {
-                    // The instance was fenced before this actor received it.
-                    drop(myself.cast(ClusterMessage::signal(NodeSignal::Fenced)));
-                } else if instance.node.is_withdrawn() {
-                    self.withdraw(myself);
-                } else if let Some(change) = self.next_change.take() {
-                    self.change(myself, change);
-                }
-            }
-            NodePhase::Stopped => myself.stop(None),
-            NodePhase::Rejoining { .. } | NodePhase::Stopping(..) => {}
-        }
+    fn shut_down(&mut self, myself: &ActorRef<ClusterMessage>, how: Shutdown) {
+        self.shutdown = Some(match how.grace {
+            Some(grace) => self.shutdown.unwrap_or(Cause::Shutdown(grace)),
+            None => Cause::ImmediateShutdown,
+        });
+        self.drive_departure(myself);
     }
 
     fn part_failed(&mut self, myself: &ActorRef<ClusterMessage>, part: &'static str, reason: String) {
         self.events.publish(ClusterEvent::PartFailed { part: part.into(), reason: reason.clone() });
-        self.shut_down(myself, Shutdown::immediate(), Err(ShutdownError::PartFailed { part, reason }));
+        if self.shutdown.is_none() {
+            self.failure = Err(ShutdownError::PartFailed { part, reason });
+        }
+        self.shut_down(myself, Shutdown::immediate());
     }
 
-    /// Stops the node in a task, so that an immediate shutdown can interrupt a graceful one. `cause` is the failure
-    /// that triggered the shutdown, if any.
-    fn shut_down(&mut self, myself: &ActorRef<ClusterMessage>, how: Shutdown, cause: Result<(), ShutdownError>) {
-        let interrupt = CancellationToken::new();
-        self.context.node().is_restarting.store(false, Ordering::SeqCst);
-        let instance = match std::mem::replace(&mut self.phase, NodePhase::Stopped) {
-            NodePhase::Running(instance) => std::future::ready(Ok(Some(instance))).boxed(),
-            NodePhase::Rejoining { mut next, end, shutdown_grace, grace_expired, .. } => {
-                if let Some(grace) = how.grace {
-                    shutdown_grace.get_or_init(|| grace);
-                }
-                drop(end);
-                let grace = tokio::time::timeout(how.grace.unwrap_or_default(), interrupt.clone().cancelled_owned());
-                // The cancelled rejoin task stops all parts, unless it has just succeeded.
-                async move {
-                    tokio::select! {
-                        biased;
-                        next = &mut next => return next.unwrap_or(Ok(None)),
-                        _ = grace => drop(grace_expired),
-                    }
-                    next.await.unwrap_or(Ok(None))
-                }
-                .boxed()
+    /// Passes on any shutdown, and starts the task of a departure that has begun.
+    fn drive_departure(&mut self, myself: &ActorRef<ClusterMessage>) {
+        let Some(node) = self.node().cloned() else { return };
+        if let Some(shutdown) = self.shutdown {
+            node.depart(shutdown);
+        }
+        let Some(cause) = node.departure.state().cause() else { return };
+        self.phase = match std::mem::replace(&mut self.phase, NodePhase::Stopped(Ok(()))) {
+            NodePhase::Running(instance) => {
+                let notifier = NotifyOnDrop(myself.clone());
+                let departure = Box::pin(depart(myself.clone(), instance, cause));
+                let task = tokio::spawn(async move {
+                    let _notifier = notifier;
+                    departure.await
+                });
+                NodePhase::Departing(node, task)
             }
-            NodePhase::Stopping(stopped, drain) => {
-                self.phase = NodePhase::Stopping(stopped, drain.filter(|_| how.grace.is_some()));
-                return;
+            phase => phase,
+        };
+    }
+
+    async fn finish_departure(&mut self, myself: &ActorRef<ClusterMessage>) {
+        let NodePhase::Departing(previous, task) = &mut self.phase else { return };
+        let next = match task.await.unwrap_or(Departed::Exited(Err(ShutdownError::Aborted))) {
+            Departed::Rejoined(next) => next,
+            Departed::Exited(how) => {
+                self.phase = NodePhase::Stopped(how);
+                return myself.stop(None);
             }
-            NodePhase::Stopped => return,
         };
 
-        let notifier = NotifyOnDrop { root: myself.clone(), signal: NodeSignal::Stopped };
-        let drain = how.grace.map(|_| interrupt.clone().drop_guard());
-        let stopped = tokio::spawn(async move {
-            let _notifier = notifier;
-            let Some(mut instance) = instance.await? else { return cause };
-            let stopped = stop_instance(&mut instance, how, &interrupt).await;
-            cause.and(stopped)
-        });
-        self.phase = NodePhase::Stopping(stopped, drain);
+        let old = previous.me.id;
+        let new = next.node.me.id;
+        // Programs subscribe again on `Rejoined`, and would receive each message twice after a withdrawal.
+        let event = if previous.departure.is_withdrawn() {
+            ClusterEvent::WithdrawalEnded { old, new }
+        } else {
+            ClusterEvent::Rejoined { old, new }
+        };
+        if self.shutdown.is_none() {
+            next.node.telemetry.event(event);
+        }
+        let stopped_part = next.stopped_part();
+        self.phase = NodePhase::Running(next);
+        match stopped_part {
+            Some(part) => self.part_failed(myself, part, "it stopped while the node was rejoining".into()),
+            // Its departure may have begun before this actor received it.
+            None => self.drive_departure(myself),
+        }
     }
 
     /// Publishes the final result of the node. Only the first call takes effect.
@@ -456,41 +372,12 @@ async fn serve_health_checks(
     Ok(checks)
 }
 
-/// Drains the instance if the shutdown is graceful, until `interrupt` is cancelled, and then stops it.
-async fn stop_instance(
-    instance: &mut Instance,
-    how: Shutdown,
-    interrupt: &CancellationToken,
-) -> Result<(), ShutdownError> {
-    let lost_before = instance.node.telemetry.metrics.lost_unsaved_states.get();
-    let mut drained = match how.grace {
-        Some(grace) => match interrupt.run_until_cancelled(instance.drain(grace, Duration::ZERO)).await {
-            Some(drained) => drained,
-            None => check_interrupted_drain(&instance.node),
-        },
-        None => Ok(()),
-    };
-    let stopped = instance.stop().await;
-
-    let node = &instance.node;
-    if how.grace.is_some() {
-        drained = check_lost_states(node, lost_before).and(drained);
-    }
-    let fenced = node.fenced().map_or(Ok(()), |reason| Err(ShutdownError::Fenced(reason.clone())));
-    let displaced = node.storage_used_by().map_or(Ok(()), |by| Err(ShutdownError::StorageInUse { by: by.clone() }));
-    fenced.and(displaced).and(drained).and(stopped)
-}
-
-/// Notifies the root actor when a task finishes, even if it panics.
-struct NotifyOnDrop {
-    root: ActorRef<ClusterMessage>,
-    signal: NodeSignal,
-}
+/// Notifies the root actor when the task of a departure finishes, even if it panics.
+struct NotifyOnDrop(ActorRef<ClusterMessage>);
 
 impl Drop for NotifyOnDrop {
     fn drop(&mut self) {
-        let signal = std::mem::replace(&mut self.signal, NodeSignal::Stopped);
-        drop(self.root.cast(ClusterMessage::signal(signal)));
+        drop(self.0.cast(ClusterMessage::signal(NodeSignal::Departed)));
     }
 }
 
@@ -501,5 +388,8 @@ impl Drop for RootState {
             Role::Member => Err(ShutdownError::Aborted),
             Role::Client => Ok(()),
         });
+        if let Some(node) = self.node() {
+            node.depart(Cause::ImmediateShutdown);
+        }
     }
 }

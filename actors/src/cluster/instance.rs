@@ -1,9 +1,11 @@
-mod drain;
+mod leave;
 mod wind_down;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use gristmill_core::departure::Input;
+use gristmill_core::grace::STOP_TIMEOUT;
 use gristmill_core::membership::JoinError;
 use gristmill_core::topology::Topology;
 use gristmill_core::{Address, Member};
@@ -12,9 +14,9 @@ use gristmill_transport::{Local, LocalPeer};
 use ractor::{Actor, ActorCell, ActorRef, ActorStatus, SpawnErr};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{sleep, timeout};
 
-pub(super) use self::drain::shorten_drain;
+pub(super) use self::leave::{LeaveOutcome, run_stage};
 use crate::call::reserved::{DRAINED, FORMAT_8, HOST_MARKERS, STORED_TOPIC_KIND, WITNESS_KIND};
 use crate::cluster::config::{ClusterConfig, reachable};
 use crate::cluster::settings_check::{compare_settings, shared_settings};
@@ -22,12 +24,11 @@ use crate::cluster::task_monitor::{TaskFailure, TaskMonitor};
 use crate::cluster::{ClusterMessage, NodeSignal, ShutdownError, StartError};
 use crate::node::context::ClusterContext;
 use crate::node::peers::Peers;
-use crate::node::{self, GossipMessage, Inbox, JobPhase, MemberListMessage, Node, NotJoined, Role};
+use crate::node::{self, GossipMessage, Inbox, MemberListMessage, Node, NotJoined, Role};
 use crate::request::redirect_to_owners;
 use crate::runtime::clock::system_time;
 use crate::runtime::environment::random;
 use crate::runtime::tasks::Tasks;
-use crate::runtime::timer::deadline_in;
 use crate::system::cpu::watch_cpu;
 use crate::system::gossip::GossipActor;
 use crate::system::links::watch_links;
@@ -43,11 +44,8 @@ use crate::system::storage::{
 use crate::system::topic::DeliveryActor;
 use crate::telemetry::statistics::Statistics;
 
-/// How long a part may take to stop before it is killed.
-const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How often a shutdown checks whether all messages have been forwarded and all calls have completed.
-const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How often a departure checks a condition that it waits for.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A node remembers for one to two of these intervals that it has sent one-way messages to an activation that is no
 /// longer in its PID cache. Default timeouts let a member hold such a message for 15 s.
@@ -242,13 +240,9 @@ impl Instance {
         let pid_cache = self.spawn("PID cache", PidCacheActor, Arc::clone(&node), root).await?;
         let delivery = self.spawn("delivery", DeliveryActor, Arc::clone(&node), root).await?;
 
-        let fenced = root.clone();
-        let withdrawn = root.clone();
-        let changed = root.clone();
+        let root = root.clone();
         node.connect(node::Parts {
-            fenced: Box::new(move || drop(fenced.cast(ClusterMessage::signal(NodeSignal::Fenced)))),
-            withdraw: Box::new(move || drop(withdrawn.cast(ClusterMessage::signal(NodeSignal::Withdraw)))),
-            change: Box::new(move |to| drop(changed.cast(ClusterMessage::signal(NodeSignal::Change(to))))),
+            departs: Box::new(move || drop(root.cast(ClusterMessage::signal(NodeSignal::Departing)))),
             member_list: Inbox::new(member_list),
             gossip: Inbox::new(gossip),
             placement: Inbox::new(placement),
@@ -312,19 +306,14 @@ impl Instance {
     /// Keeps the previous instance's connections open until each of its calls has completed or timed out.
     pub(super) fn retain_previous(&mut self, mut previous: Box<Self>) {
         self.previous.spawn(async move {
-            previous.await_calls(deadline_in(Duration::MAX)).await;
+            previous.await_calls().await;
         });
     }
 
     /// Waits for the calls that were started in this instance or an earlier one.
-    pub(super) async fn await_calls(&mut self, deadline: Instant) {
-        let ended = async {
-            self.previous.join_next().await;
-            while !self.node.in_flight.is_empty() {
-                sleep(DRAIN_POLL_INTERVAL).await;
-            }
-        };
-        drop(timeout_at(deadline, ended).await);
+    pub(super) async fn await_calls(&mut self) {
+        self.previous.join_next().await;
+        wait_until(|| self.node.in_flight.is_empty()).await;
     }
 
     /// Stops all parts in reverse start order. Each step has a timeout.
@@ -335,7 +324,7 @@ impl Instance {
 
     /// Stops everything except remoting.
     pub(super) async fn stop_actors(&mut self) -> Result<(), ShutdownError> {
-        self.halt();
+        self.node.step_departure(Input::Stop);
         let mut result = Ok(());
         while let Some((part, cell)) = self.parts.pop() {
             result = result.and(stop(part, &cell).await);
@@ -343,16 +332,6 @@ impl Instance {
         self.tasks.shutdown().await;
         self.node.telemetry.warnings.log_suppressed();
         result
-    }
-
-    /// Stops the jobs, the streams and the grains immediately.
-    fn halt(&self) {
-        self.node.set_stopping();
-        self.node.jobs.advance(JobPhase::Stopped);
-        self.node.end_of_streams.cancel();
-        if let Some(parts) = self.node.parts() {
-            parts.directory.halt(&self.node);
-        }
     }
 
     /// Closes the listener and the inbound connections.
@@ -373,7 +352,7 @@ impl Instance {
 /// Stops the parts without waiting for them, in case [`Instance::stop`] did not run because the start was cancelled.
 impl Drop for Instance {
     fn drop(&mut self) {
-        self.halt();
+        self.node.step_departure(Input::Stop);
         for (_, cell) in self.parts.drain(..).rev() {
             cell.stop(None);
         }
@@ -449,20 +428,11 @@ fn new_id() -> MemberId {
     MemberId::new((system_time().as_millis() << 80) | random)
 }
 
-pub(super) fn check_forced_stops(grains: usize) -> Result<(), ShutdownError> {
-    if grains == 0 { Ok(()) } else { Err(ShutdownError::CutOff { grains }) }
-}
-
-/// Fails if a drain that was cancelled has left grains or parcels.
-pub(super) fn check_interrupted_drain(node: &Node) -> Result<(), ShutdownError> {
-    let parcels = usize::try_from(node.telemetry.metrics.parked_states.get()).unwrap_or(usize::MAX);
-    check_forced_stops(node.activations.len().saturating_add(parcels))
-}
-
-/// Fails if the metric of lost unsaved states has grown beyond `before`.
-pub(super) fn check_lost_states(node: &Node, before: u64) -> Result<(), ShutdownError> {
-    let lost = node.telemetry.metrics.lost_unsaved_states.get() - before;
-    if lost > 0 { Err(ShutdownError::UnsavedState { grains: lost.try_into().unwrap_or(usize::MAX) }) } else { Ok(()) }
+/// Polls, so that the paths of calls need not notify a departure.
+async fn wait_until(condition: impl Fn() -> bool) {
+    while !condition() {
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 async fn spawn_part<A: Actor>(

@@ -17,6 +17,7 @@ mod atomic;
 mod backlog;
 mod deadlock;
 mod deletion;
+mod ending;
 mod errors;
 mod mailbox;
 mod published;
@@ -39,6 +40,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use gristmill_core::placement::deactivation::{Cause, Ending, Phase, Start};
 use gristmill_core::placement::memory::{MemoryUse, Reclaim};
 use gristmill_core::placement::{DeactivationReason, Unresolved};
 use gristmill_core::request::{Failure, NotDeliveredReason};
@@ -46,12 +48,11 @@ use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
 
 use self::mailbox::{CancellationScan, WorkBatch, expire};
-use crate::call::{ATOMIC, ActivationHandle, ActivationStatus, Envelope, GrainError, Refused};
+use crate::call::{ActivationHandle, ActivationStatus, Envelope, GrainError, Refused};
 use crate::grain::GrainContext;
-use crate::grain::deactivation::HookProgress;
+use crate::grain::deactivation::AtomicPhase;
 use crate::grain::settings::KindSettings;
 use crate::runtime::sync::lock;
-use crate::telemetry::observer;
 use crate::telemetry::statistics::{DroppedCalls, LONG_RUNNING, RunningWork, StorageMonitor};
 
 /// The number of short-lived tasks that a grain gets before it keeps one. A rarely called grain goes cold immediately,
@@ -77,8 +78,8 @@ pub(super) trait AnyGrain: Any + Send {
 #[repr(C)]
 pub(super) struct Cell {
     inner: Mutex<CellState>,
-    /// Set under the lock. The task then exits at its next poll.
-    stopped: AtomicBool,
+    /// Once it is [`Phase::Stopped`], the task exits at its next poll.
+    phase: AtomicPhase,
     /// The next poll of user code checks for a [`deadlock`].
     checks_deadlock: AtomicBool,
     this: Weak<Self>,
@@ -102,10 +103,7 @@ struct CellState {
     /// The task is waiting for [`admission`], and is to be woken by a message or a drain.
     awaits_admission: bool,
     activated: bool,
-    on_deactivate: HookProgress,
-    /// If set, the grain is deactivated for this reason as soon as its queue is empty, or, if it is discarded, as
-    /// soon as its turn ends.
-    drain: Option<DeactivationReason>,
+    ending: Ending,
     /// The time at which the placement actor next checks for expired calls.
     expires: Option<Instant>,
     /// The number of tasks since the grain was last idle; see [`MAX_BURSTS`]. Zero only while it is idle.
@@ -128,7 +126,9 @@ pub(super) enum TaskExit {
     /// The grain stays in its cell, without a task.
     Cold,
     /// The activation has ended.
-    Deactivated(DeactivationReason),
+    Deactivated(Cause),
+    /// The task was cancelled, by a cause with [`Phase::Stopped`] or together with its runtime.
+    Cancelled,
     /// The activation failed.
     NotActivated(Unresolved),
 }
@@ -136,6 +136,7 @@ pub(super) enum TaskExit {
 impl Cell {
     /// Creates a cell. Activation starts on [`begin`](ActivationHandle::begin) or with the first message.
     pub(super) fn new(settings: Arc<KindSettings>, context: GrainContext, make: GrainFactory) -> Arc<Self> {
+        let ending = Ending::new(settings.is_local);
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
             context,
@@ -150,15 +151,14 @@ impl Cell {
                 parked: false,
                 awaits_admission: false,
                 activated: false,
-                on_deactivate: HookProgress::NotDue,
-                drain: None,
+                ending,
                 expires: None,
                 bursts: 0,
                 idle_sweeps: 0,
                 is_in_use: true,
                 reclaim_sweeps: 0,
             }),
-            stopped: AtomicBool::new(false),
+            phase: AtomicPhase::new(),
             checks_deadlock: AtomicBool::new(false),
         })
     }
@@ -226,47 +226,6 @@ impl Cell {
         }
     }
 
-    /// Stops accepting messages, and fails all waiting calls.
-    fn close(&self) -> MutexGuard<'_, CellState> {
-        let mut slot = lock(&self.work);
-        let mut inner = self.lock();
-        self.stopped.store(true, Ordering::Release);
-
-        let mut work = slot.take();
-        let taken = work.as_mut().map(|work| std::mem::take(&mut work.queue)).unwrap_or_default();
-        let waiting = work.as_mut().and_then(|work| work.waiting.take()).map(|message| *message);
-        let mailbox = std::mem::take(&mut inner.mailbox);
-        let calls = self.give_back(waiting.into_iter().chain(taken).chain(mailbox));
-        drop(inner);
-        drop(slot);
-
-        // Dropping these notifies their callers.
-        drop(work);
-        drop(calls);
-        self.lock()
-    }
-
-    fn fail_queue(&self, failure: &Failure) {
-        let mut inner = self.lock();
-        let mailbox = std::mem::take(&mut inner.mailbox);
-        let calls = self.give_back(mailbox.into_iter());
-        drop(inner);
-
-        for mut envelope in calls {
-            envelope.reply.take().fail(failure.clone());
-        }
-    }
-
-    /// Hands the one-way messages over to the next activation, and returns the calls, which the caller must fail.
-    /// Called under the lock, so that messages that are rejected later are queued behind them.
-    fn give_back(&self, queue: impl Iterator<Item = Envelope>) -> Vec<Envelope> {
-        // A part of an atomic call has no caller after it was cancelled, and must not run.
-        let is_needed = |it: &Envelope| !(it.is_hint() || it.message == ATOMIC && it.is_one_way());
-        let (one_way, calls): (Vec<_>, _) = queue.filter(is_needed).partition(Envelope::is_one_way);
-        self.context.cluster.instance().backlog.give_back(&self.context.identity, one_way);
-        calls
-    }
-
     /// Enqueues a message unless the mailbox has reached the limit.
     fn enqueue(&self, mut envelope: Envelope, limit: usize) -> Result<(), Refused> {
         let is_reserved = envelope.is_reserved();
@@ -275,7 +234,7 @@ impl Cell {
         }
         self.mark_if_self_sent(&mut envelope);
         let mut inner = self.lock();
-        if inner.drain.is_some() || self.stopped.load(Ordering::Relaxed) {
+        if self.has_reached(Phase::Closed) {
             drop(inner);
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         }
@@ -335,8 +294,12 @@ fn unpark(mut inner: MutexGuard<'_, CellState>) {
 }
 
 impl CellState {
-    fn is_discarded(&self) -> bool {
-        self.drain == Some(DeactivationReason::Discarded)
+    fn is_closed(&self) -> bool {
+        self.ending.phase() >= Phase::Closed
+    }
+
+    fn may_begin_turn(&self) -> bool {
+        self.ending.phase() < Phase::LastTurn
     }
 
     fn is_busy(&self) -> bool {
@@ -377,47 +340,12 @@ impl ActivationHandle for Cell {
         self.enqueue(envelope, usize::MAX)
     }
 
-    fn drain(&self, reason: DeactivationReason) {
-        let mut inner = self.lock();
-        let reason = *inner.drain.get_or_insert(reason);
-        if !self.settings.is_local {
-            self.context.begin_departure(reason);
-        }
-        let activated = inner.activated;
-        self.wake(inner);
-        self.expedite_commits();
-        if !activated {
-            // Nothing has run, so the callers can retry, here or on another member.
-            self.fail_queue(&Failure::NotDelivered(NotDeliveredReason::Stopping, String::new()));
-        }
+    fn end(&self, cause: Cause, start: Start) {
+        self.end_with(cause, start);
     }
 
-    fn stop(&self) {
-        self.context.interrupt_streams();
-        let was_stopped = self.stopped.load(Ordering::Relaxed);
-        let mut inner = self.close();
-        if inner.cold.is_none() {
-            // Wake the task even if it is in the middle of a turn.
-            inner.parked = true;
-            self.wake(inner);
-        } else if inner.activated && !was_stopped {
-            // A cold grain has no task that would report its end.
-            observer::aborted(&self.context.identity);
-        }
-    }
-
-    fn forgo_memory(&self) {
-        self.context.forgo_memory();
-    }
-
-    fn discard(&self) {
-        let mut work = lock(&self.work);
-        let mut inner = self.lock();
-        inner.drain = Some(DeactivationReason::Discarded);
-        // The task checks for a discard only when it refills its batch.
-        while let Some(envelope) = work.as_mut().and_then(|work| work.queue.pop_back()) {
-            inner.mailbox.push_front(envelope);
-        }
+    fn ending(&self) -> Ending {
+        self.lock().ending
     }
 
     fn memory_use(&self) -> MemoryUse {
@@ -481,7 +409,7 @@ impl ActivationHandle for Cell {
         let mut inner = self.lock();
         let is_busy = inner.is_busy() || awaits_permit;
         // A long turn is not idle, unless it is a tick. The grain is then deactivated before the next one.
-        let is_in_use = inner.is_busy() && (inner.is_in_use || inner.drain.is_some()) || awaits_permit;
+        let is_in_use = inner.is_busy() && (inner.is_in_use || inner.is_closed()) || awaits_permit;
         inner.idle_sweeps = if is_in_use || awaits_backend { 0 } else { inner.idle_sweeps.saturating_add(1) };
         inner.reclaim_sweeps = inner.reclaim_sweeps.saturating_sub(1);
         if is_busy {
@@ -501,7 +429,7 @@ impl ActivationHandle for Cell {
             && !self.awaits_backend(StorageMonitor::may_be_down);
         if is_idle {
             // Refuse messages now, so that none starts work that is cancelled. The task is woken by the paced drain.
-            inner.drain.get_or_insert(DeactivationReason::Idle);
+            self.apply(&mut inner, Cause::Idle, Start::Deferred);
         } else if inner.idle_sweeps > 1 {
             inner.bursts = 0;
             unpark(inner);

@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, resume_unwind};
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use gristmill_core::placement::{DeactivationReason, Unresolved};
+use gristmill_core::placement::Unresolved;
+use gristmill_core::placement::deactivation::{Cause, Ending, HookProgress, Phase, Start};
 use gristmill_core::request::NotDeliveredReason;
 use gristmill_messages::{ClusterIdentity, logging};
 use gristmill_storage::StorageError;
@@ -30,13 +31,14 @@ use crate::call::{
     ActivationHandle, ActivationStatus, Call, Ended, Envelope, ErrorCode, GrainError, Refused, Reply, ReplyTo,
 };
 use crate::grain::GrainContext;
-use crate::grain::deactivation::HookProgress;
+use crate::grain::deactivation::AtomicPhase;
 use crate::grain::settings::KindSettings;
 use crate::node::InternalCaller;
 use crate::request::serve_backlog;
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::sync::lock;
 use crate::runtime::tasks::{panic_message, spawn_boxed};
+use crate::telemetry::losses::Loss;
 use crate::telemetry::observer;
 use crate::telemetry::statistics::Begun;
 use crate::telemetry::unhandled::ErrorSource;
@@ -77,7 +79,7 @@ struct MailboxState {
     waiting: AtomicUsize,
     /// The total number of messages admitted.
     taken: AtomicU64,
-    ending: Arc<StopState>,
+    ending: Arc<SharedEnding>,
     left: SharedUnhandled,
     context: Arc<GrainContext>,
 }
@@ -192,41 +194,47 @@ pub(super) struct HostedHandle {
 /// Sends a call as a message of the actor's type.
 type Cast = fn(&HostedHandle, HostedCall);
 
-/// The reason why the actor is stopping. Once it is set, no more messages are admitted.
+/// The end of the activation, which the handle shares with the actor.
 ///
-/// Lock order: `admission`, then `reason`.
-#[derive(Debug, Default)]
-struct StopState {
-    reason: Mutex<Option<DeactivationReason>>,
+/// Lock order: `admission`, then `state`.
+#[derive(Debug)]
+struct SharedEnding {
+    state: Mutex<Ending>,
+    phase: AtomicPhase,
     /// Held from the admission of a message until it is in the mailbox. Stopping waits for this lock, because a message
     /// that missed the mailbox would reach the next activation after later messages.
     admission: Mutex<()>,
-    /// No further handler may start.
-    is_discarded: AtomicBool,
-    post_stop: Mutex<HookProgress>,
 }
 
-impl StopState {
-    /// Returns `None` if the actor is stopping.
+impl SharedEnding {
+    fn new(settings: &KindSettings) -> Arc<Self> {
+        let state = Mutex::new(Ending::new(settings.is_local));
+        Arc::new(Self { state, phase: AtomicPhase::new(), admission: Mutex::default() })
+    }
+
+    /// Returns `None` if the mailbox is closed.
     fn admit(&self) -> Option<MutexGuard<'_, ()>> {
         let admission = lock(&self.admission);
         if self.has_begun() { None } else { Some(admission) }
     }
 
     fn has_begun(&self) -> bool {
-        lock(&self.reason).is_some()
+        self.phase.has_reached(Phase::Closed)
     }
 
-    /// Returns the reason that applies, which may be an earlier one.
-    fn begin(&self, reason: DeactivationReason) -> DeactivationReason {
-        let _admission = lock(&self.admission);
-        *lock(&self.reason).get_or_insert(reason)
+    fn get(&self) -> Ending {
+        *lock(&self.state)
     }
 
-    /// Like [`begin`](Self::begin), but replaces an earlier reason, as a failure or a discard does.
-    fn override_reason(&self, reason: DeactivationReason) {
+    fn end(&self, cause: Cause, start: Start) {
         let _admission = lock(&self.admission);
-        *lock(&self.reason) = Some(reason);
+        self.end_during_admission(cause, start);
+    }
+
+    fn end_during_admission(&self, cause: Cause, start: Start) {
+        let mut state = lock(&self.state);
+        state.end(cause, start);
+        self.phase.advance(state.phase());
     }
 }
 
@@ -237,7 +245,7 @@ impl HostedHandle {
         A::Msg: From<HostedCall>,
     {
         let context = Arc::new(context);
-        let ending = Arc::<StopState>::default();
+        let ending = SharedEnding::new(&settings);
         let activity = Arc::<Activity>::default();
         // The caller may be on another runtime.
         let _on_the_nodes_runtime = context.cluster.node().runtime.enter();
@@ -262,7 +270,7 @@ impl HostedHandle {
         started: JoinHandle<Result<JoinHandle<()>, SpawnErr>>,
         settings: Arc<KindSettings>,
         context: Arc<GrainContext>,
-        ending: Arc<StopState>,
+        ending: Arc<SharedEnding>,
         activity: Arc<Activity>,
     ) -> Arc<Self> {
         let unhandled = Unhandled { actor: actor.clone(), messages: BTreeMap::new() };
@@ -316,7 +324,7 @@ impl HostedHandle {
     fn cast_as<M: ractor::Message + From<HostedCall>>(&self, call: HostedCall) {
         if let Err(returned) = self.actor.send_message(M::from(call)) {
             // The actor has stopped by itself. Dropping the message notifies the caller.
-            lock(&self.mailbox.ending.reason).get_or_insert(DeactivationReason::Stopped);
+            self.mailbox.ending.end_during_admission(Cause::Stopped, Start::Now);
             drop(returned);
         }
     }
@@ -363,32 +371,18 @@ impl ActivationHandle for HostedHandle {
         self.enqueue(envelope, usize::MAX)
     }
 
-    fn drain(&self, reason: DeactivationReason) {
-        let reason = self.mailbox.ending.begin(reason);
-        if !self.settings.is_local {
-            self.mailbox.context.begin_departure(reason);
+    fn end(&self, cause: Cause, start: Start) {
+        self.mailbox.ending.end(cause, start);
+        if cause.rule().phase == Phase::Stopped {
+            self.actor.kill();
         }
-        if self.actor.drain().is_err() {
+        if start == Start::Now && self.actor.drain().is_err() {
             logging::debug!("a hosted actor had already stopped when it was drained");
         }
     }
 
-    fn stop(&self) {
-        self.mailbox.ending.begin(DeactivationReason::Unresponsive);
-        self.actor.kill();
-    }
-
-    fn retire(&self) {
-        self.mailbox.ending.begin(DeactivationReason::Idle);
-    }
-
-    fn forgo_memory(&self) {
-        self.mailbox.context.forgo_memory();
-    }
-
-    fn discard(&self) {
-        self.mailbox.ending.override_reason(DeactivationReason::Discarded);
-        self.mailbox.ending.is_discarded.store(true, Ordering::Release);
+    fn ending(&self) -> Ending {
+        self.mailbox.ending.get()
     }
 
     fn sweep(&self, every: Duration) -> bool {
@@ -431,7 +425,7 @@ async fn hold_marker(marker: Envelope, mailbox: Mailbox, activity: Arc<Activity>
 async fn report_lifecycle(
     started: JoinHandle<Result<JoinHandle<()>, SpawnErr>>,
     context: Arc<GrainContext>,
-    ending: Arc<StopState>,
+    ending: Arc<SharedEnding>,
     left: SharedUnhandled,
 ) {
     let cluster = &context.cluster;
@@ -442,28 +436,31 @@ async fn report_lifecycle(
             context.activated();
             // Ractor catches panics, so an actor that panics exits like any other.
             context.report_task_end(running.await);
-            Ended::Deactivated(context.activation, ending.begin(DeactivationReason::Stopped))
+            // Ractor tells only a supervisor of a kill. Any other exit has a cause already, or has run `post_stop`.
+            if !ending.phase.has_reached(Phase::LastTurn) && ending.get().hook() != HookProgress::Finished {
+                ending.end(Cause::Killed, Start::Now);
+            }
+            Ended::Deactivated(context.activation, ending.get().reason())
         }
         Err(refusal) => {
             // An actor also fails to start if it is drained or killed meanwhile.
             if matches!(refusal, Unresolved::ActivationFailed(_)) && !is_in_doubt && !ending.has_begun() {
                 context.drop_arrived_memory(&refusal);
             }
-            ending.begin(DeactivationReason::Stopped);
+            ending.end(Cause::Stopped, Start::Now);
             Ended::NotActivated(context.activation, refusal)
         }
     };
     context.shut_down_tasks().await;
-    if let Ended::Deactivated(_, reason) = ended {
-        let progress = *lock(&ending.post_stop);
-        context.report_unfinished_hook(progress, reason);
+    if matches!(ended, Ended::Deactivated(..)) {
+        context.report_unfinished_hook(ending.get());
     }
 
     // Hand them over in one batch, before the next activation can receive later messages.
     let messages = lock(&left).take().map(|left| left.messages).unwrap_or_default();
     cluster.instance().backlog.give_back(&context.identity, messages.into_values());
     observer::activation_ended(&context.identity, &ended);
-    context.ended(ended);
+    context.ended(ended, ending.get());
     serve_backlog(cluster.instance(), &context.identity);
 }
 
@@ -495,7 +492,7 @@ struct GuardedActor<A> {
     actor: A,
     context: Arc<GrainContext>,
     settings: Arc<KindSettings>,
-    ending: Arc<StopState>,
+    ending: Arc<SharedEnding>,
     activity: Arc<Activity>,
 }
 
@@ -509,12 +506,12 @@ async fn with_timeout<T>(
 }
 
 /// Detects a kill during `post_start`, after which ractor drops the mailbox before it changes the status.
-struct EndOnDrop<'a>(Option<&'a StopState>);
+struct EndOnDrop<'a>(Option<&'a SharedEnding>);
 
 impl Drop for EndOnDrop<'_> {
     fn drop(&mut self) {
         if let Some(ending) = self.0 {
-            ending.begin(DeactivationReason::Stopped);
+            ending.end(Cause::Stopped, Start::Now);
         }
     }
 }
@@ -526,17 +523,17 @@ struct HandlerTimeout(Duration);
 /// Reports the failure of a handler, and resumes its panic.
 fn end_handler(
     context: &GrainContext,
-    ending: &StopState,
+    ending: &SharedEnding,
     handler: &str,
     done: std::thread::Result<Result<(), ActorProcessingErr>>,
 ) -> Result<(), ActorProcessingErr> {
-    let (reason, error) = match &done {
+    let (cause, error) = match &done {
         Ok(Ok(())) => return Ok(()),
-        Ok(Err(error)) if error.is::<HandlerTimeout>() => (DeactivationReason::Unresponsive, error.to_string()),
-        Ok(Err(error)) => (DeactivationReason::Panicked, error.to_string()),
-        Err(panic) => (DeactivationReason::Panicked, format!("it panicked: {}", panic_message(&**panic))),
+        Ok(Err(error)) if error.is::<HandlerTimeout>() => (Cause::TurnTimeout, error.to_string()),
+        Ok(Err(error)) => (Cause::Panicked, error.to_string()),
+        Err(panic) => (Cause::Panicked, format!("it panicked: {}", panic_message(&**panic))),
     };
-    ending.override_reason(reason);
+    ending.end(cause, Start::Now);
     context.report_unhandled(ErrorSource::Actor, handler, &error);
     done.unwrap_or_else(|panic| resume_unwind(panic))
 }
@@ -548,7 +545,7 @@ impl<A: Actor> GuardedActor<A> {
         turn: impl Future<Output = Result<(), ActorProcessingErr>> + Send,
     ) -> Result<(), ActorProcessingErr> {
         self.context.cluster.lease().held().await;
-        if self.ending.is_discarded.load(Ordering::Acquire) {
+        if self.ending.phase.has_reached(Phase::LastTurn) {
             // Dropping the handler drops its message, which returns a call to its sender.
             return Ok(());
         }
@@ -570,7 +567,7 @@ impl<A: Actor> Actor for GuardedActor<A> {
     ) -> Result<A::State, ActorProcessingErr> {
         self.context.cluster.lease().held().await;
         if self.settings.has_on_deactivate {
-            *lock(&self.ending.post_stop) = HookProgress::Due;
+            lock(&self.ending.state).require_hook();
         }
         let start = InternalCaller::HostedActor.scope(self.actor.pre_start(myself, arguments));
         let state = with_timeout(self.settings.activation_timeout, start).await?;
@@ -587,18 +584,17 @@ impl<A: Actor> Actor for GuardedActor<A> {
     }
 
     async fn post_stop(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> Result<(), ActorProcessingErr> {
-        self.ending.begin(DeactivationReason::Stopped);
+        self.ending.end(Cause::Stopped, Start::Now);
         self.watch("post_stop", async {
-            if let progress @ HookProgress::Due = &mut *lock(&self.ending.post_stop) {
-                *progress = HookProgress::Running;
+            if !lock(&self.ending.state).begin_hook() {
+                return Ok(());
             }
-            self.context.begin_on_deactivate();
             let done = AssertUnwindSafe(self.actor.post_stop(myself, state)).catch_unwind().await;
-            *lock(&self.ending.post_stop) = HookProgress::NotDue;
+            lock(&self.ending.state).finish_hook();
             match &done {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => self.context.report_failed_deactivation(error),
-                Err(panic) => self.context.report_failed_deactivation(&panic_message(&**panic)),
+                Ok(Err(error)) => self.context.report_loss(Loss::FailedHook, error),
+                Err(panic) => self.context.report_loss(Loss::FailedHook, &panic_message(&**panic)),
             }
             done.unwrap_or_else(|panic| resume_unwind(panic))
         })

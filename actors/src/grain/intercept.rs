@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill_core::placement::DeactivationReason;
+use gristmill_core::placement::deactivation::{Cause, Ending, Start};
 use gristmill_core::placement::memory::{MemoryUse, Reclaim};
 use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
@@ -129,40 +129,24 @@ impl ActivationHandle for Intercepted {
         self.inner.begin();
     }
 
-    fn drain(&self, reason: DeactivationReason) {
-        self.inner.drain(reason);
+    fn end(&self, cause: Cause, start: Start) {
+        self.inner.end(cause, start);
     }
 
-    fn stop(&self) {
-        self.inner.stop();
-    }
-
-    fn abandon(&self) {
-        self.inner.abandon();
-    }
-
-    fn forgo_memory(&self) {
-        self.inner.forgo_memory();
+    fn ending(&self) -> Ending {
+        self.inner.ending()
     }
 
     fn pack(&self) {
         self.inner.pack();
     }
 
-    fn discard(&self) {
-        self.inner.discard();
-    }
-
     fn sweep(&self, interval: Duration) -> bool {
         self.inner.sweep(interval)
     }
 
-    fn retire(&self) {
-        self.inner.retire();
-    }
-
-    fn preempt(&self) -> bool {
-        self.inner.preempt()
+    fn needs_reserve(&self) -> bool {
+        self.inner.needs_reserve()
     }
 
     fn memory_use(&self) -> MemoryUse {

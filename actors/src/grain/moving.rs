@@ -4,29 +4,21 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use gristmill_core::departure::Next;
+use gristmill_core::placement::deactivation::{Ending, Unsaved};
 use gristmill_core::placement::moves::{MARKER, SealedParcel};
 use prost::Message;
 
-use super::{DeactivationReason, GrainContext};
+use super::GrainContext;
 use crate::call::parcel::Parcel;
 use crate::runtime::sync::lock;
+use crate::telemetry::losses::Loss;
 use crate::telemetry::{observer, warn_throttled};
 
 const MAX_PARCEL_LEN: usize = 1 << 20;
 const MAX_CAUSE_CHARS: usize = 400;
-
-/// How an activation ends.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Departure {
-    #[default]
-    Undecided,
-    Moving,
-    /// The grain is meant to start from its default, even if it also gets another owner.
-    Ending,
-}
 
 /// Exists only while an activation starts from a parcel, or once it has packed one.
 #[derive(Debug, Default)]
@@ -101,7 +93,7 @@ impl GrainContext {
 
     fn hand_over_encoded(&self, encode: &dyn Fn() -> Vec<u8>) {
         // An earlier message could be older than the grain's last turn.
-        if !lock(&self.background).has_begun_on_deactivate {
+        if !self.ending().is_some_and(Ending::has_begun_hook) {
             let identity = &self.identity;
             warn_throttled!(self.cluster.instance(), %identity, "hand_over has no effect outside on_deactivate");
         } else if self.is_moving() {
@@ -117,21 +109,13 @@ impl GrainContext {
         })?
     }
 
-    pub(crate) fn report_lost_move(&self, cause: &dyn Display) {
-        self.report_lost_parcel(false, cause);
-    }
-
     /// Reports memory that cannot be packed. The metrics and problems of a member that exits vanish with it, so this
     /// returns a [`Parcel::drop_cause`] for its successor.
     pub(crate) fn report_unpackable(&self, cause: &dyn Display) -> Option<String> {
-        self.report_lost_move(cause);
+        self.report_loss(Loss::MovedState, cause);
         let node = self.cluster.instance();
-        let exits = node.is_stopping() && !node.is_restarting.load(Ordering::SeqCst);
+        let exits = node.departure.state().next() == Some(Next::Exit);
         (exits && self.has_successor()).then(|| cause.to_string().chars().take(MAX_CAUSE_CHARS).collect())
-    }
-
-    fn report_lost_parcel(&self, has_flush: bool, cause: &dyn Display) {
-        self.cluster.instance().telemetry.lost_parcel(&self.identity, has_flush, cause);
     }
 }
 
@@ -140,10 +124,10 @@ impl GrainContext {
     pub(crate) fn start_from(&self, sealed: &SealedParcel) {
         let mut parcel = match Parcel::decode(sealed.contents.clone()) {
             Ok(parcel) => parcel,
-            Err(error) => return self.report_lost_parcel(sealed.has_flush, &error),
+            Err(error) => return self.report_loss(Loss::of_parcel(sealed.has_flush), &error),
         };
         if let Some(cause) = parcel.drop_cause.take() {
-            self.report_lost_move(&cause);
+            self.report_loss(Loss::MovedState, &cause);
         }
         if !parcel.is_empty() {
             observer::state_arrived(&self.identity);
@@ -177,7 +161,7 @@ impl GrainContext {
     /// Gives up the memory in the parcel, because no further start could use it.
     pub(crate) fn drop_arrived_memory(&self, cause: &dyn Display) {
         if self.with_arrived(|arrived| Arc::make_mut(&mut arrived.parcel).clear_memory()) == Some(true) {
-            self.report_lost_move(cause);
+            self.report_loss(Loss::MovedState, cause);
         }
     }
 
@@ -189,9 +173,9 @@ impl GrainContext {
             return;
         };
         if !is_opened && parcel.memory.is_some() {
-            self.report_lost_move(&"its kind is not a struct grain on this member");
+            self.report_loss(Loss::MovedState, &"its kind is not a struct grain on this member");
         } else if !is_message_read && parcel.handed_over.is_some() {
-            self.report_lost_move(&"on_activate has not called handed_over");
+            self.report_loss(Loss::MovedState, &"on_activate has not called handed_over");
         }
     }
 
@@ -207,30 +191,9 @@ impl GrainContext {
 
 /// The end.
 impl GrainContext {
-    /// Records the reason with which the drain has begun.
-    pub(super) fn begin_departure(&self, reason: DeactivationReason) {
-        let departure = &mut lock(&self.background).departure;
-        let is_move = matches!(reason, DeactivationReason::OwnershipMoved | DeactivationReason::ShuttingDown);
-        if is_move && *departure == Departure::Undecided {
-            *departure = Departure::Moving;
-        }
-    }
-
-    /// A stop has no effect once `on_deactivate` has begun.
-    pub(super) fn forgo_memory(&self) {
-        let mut background = lock(&self.background);
-        if !background.has_begun_on_deactivate {
-            background.departure = Departure::Ending;
-        }
-    }
-
-    pub(super) fn begin_on_deactivate(&self) {
-        lock(&self.background).has_begun_on_deactivate = true;
-    }
-
     /// Whether the grain drains for a move, and keeps what it packs.
     pub(crate) fn is_moving(&self) -> bool {
-        lock(&self.background).departure == Departure::Moving
+        self.ending().is_some_and(Ending::is_moving)
     }
 
     /// Whether another member owns the grain, and would fetch its parcel.
@@ -249,17 +212,21 @@ impl GrainContext {
     }
 
     /// Called once, when the activation ends. One that never became active returns the parcel that it has got.
-    pub(super) fn take_parcel(&self) -> Option<SealedParcel> {
-        let mut background = lock(&self.background);
-        let Parcels { arrived, packed } = *background.parcels.take()?;
-        let departure = background.departure;
-        drop(background);
-
-        let keeps_memory = departure == Departure::Moving || arrived.is_some() && departure == Departure::Undecided;
+    pub(super) fn take_parcel(&self, ending: Ending) -> Option<SealedParcel> {
+        let Parcels { arrived, packed } = *lock(&self.background).parcels.take()?;
+        let keeps_memory = ending.is_moving() || arrived.is_some() && !ending.is_reset();
         let failed_starts = arrived.as_ref().map_or(0, |arrived| arrived.failed_starts.saturating_add(1));
         let mut parcel = arrived.map_or(packed, |arrived| Arc::unwrap_or_clone(arrived.parcel));
         if !keeps_memory {
             parcel.clear_memory();
+        }
+        if let Some(cause) = ending.loss() {
+            if parcel.clear_memory() {
+                self.report_loss(Loss::MovedState, &cause);
+            }
+            if parcel.flush.take_if(|_| ending.unsaved() == Unsaved::GivenUp).is_some() {
+                self.report_loss(Loss::UnsavedState, &cause);
+            }
         }
 
         let len = parcel.encoded_len();
@@ -268,7 +235,7 @@ impl GrainContext {
             let cause = format_args!("it has {len} bytes, and at most {limit} can move");
             let drop_cause = if parcel.clear_memory() { self.report_unpackable(&cause) } else { None };
             if parcel.encoded_len() > limit {
-                self.report_lost_parcel(true, &cause);
+                self.report_loss(Loss::UnsavedState, &cause);
                 return None;
             }
             parcel.drop_cause = drop_cause;

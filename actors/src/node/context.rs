@@ -1,10 +1,11 @@
 //! The handle to a running node: [`ClusterContext`]. Calls, gossip and topics add their methods in their own modules.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
+use gristmill_core::departure::Next;
 use gristmill_core::membership::Explanation;
 use gristmill_core::placement::DeactivationReason;
+use gristmill_core::placement::deactivation::{Cause, Start};
 use gristmill_core::topology::Topology;
 use gristmill_core::{Address, Member, Timestamp};
 use gristmill_messages::{ActivationId, ClusterIdentity, MemberId};
@@ -129,14 +130,14 @@ impl ClusterContext {
     /// [`Isolated`](Unhealthy::Isolated), [`Returning`](Unhealthy::Returning) or [`Withdrawn`](Unhealthy::Withdrawn).
     pub fn health(&self) -> Result<(), Unhealthy> {
         let node = self.node();
-        if let Some(reason) = node.fenced() {
+        if let Some(reason) = node.departure.fenced() {
             return Err(Unhealthy::Fenced(reason.clone()));
         }
-        if node.is_restarting.load(Ordering::SeqCst) {
-            let withdrawal = node.withdrawal.load_full();
+        if node.departure.will_rejoin() {
+            let withdrawal = node.departure.withdrawal();
             return Err(withdrawal.map_or(Unhealthy::Returning, |it| Unhealthy::Withdrawn(it.explanation())));
         }
-        if node.is_stopping() {
+        if node.departure.has_begun() {
             return Err(Unhealthy::NotRunning);
         }
         node.isolated().map_or(Ok(()), |reason| Err(Unhealthy::Isolated(String::clone(&reason))))
@@ -192,7 +193,7 @@ impl ClusterContext {
             if let Some(reply) = part(node.parts().ok_or(NotRunning)?).ask(&message).await {
                 return Ok(reply);
             }
-            if !node.is_withdrawn() || !node.is_restarting.load(Ordering::SeqCst) {
+            if node.departure.state().next() != Some(Next::Client) {
                 return Err(NotRunning);
             }
             let mut changes = node.view_applied.subscribe();
@@ -227,13 +228,13 @@ impl ClusterContext {
         let node = self.node();
         let is_elsewhere = Handle::try_current().is_ok_and(|current| current.id() != node.runtime.id());
         // A current-thread runtime runs its tasks only inside `block_on`.
-        let may_enter = node.runtime.runtime_flavor() == RuntimeFlavor::MultiThread && !node.is_stopping();
+        let may_enter = node.runtime.runtime_flavor() == RuntimeFlavor::MultiThread && !node.departure.has_begun();
         Some(if is_elsewhere && may_enter { storage.on_runtime(&node.runtime) } else { storage.clone() })
     }
 
     /// Whether this node answers its own queries. Otherwise it asks a member.
     pub(crate) fn reads_storage(&self) -> bool {
-        self.node.config.storage.is_some() && !self.node().has_lost_storage()
+        self.node.config.storage.is_some() && !self.node().departure.has_lost_storage()
     }
 
     /// Returns a local activation, or `None` if it has ended.
@@ -263,7 +264,7 @@ impl ClusterContext {
     pub(crate) fn deactivate(&self, activation: ActivationId) {
         // A grain that is already draining may end before the message arrives.
         if let Some(handle) = self.node.activation_handle(activation) {
-            handle.forgo_memory();
+            handle.end(Cause::StopRequested, Start::Deferred);
         }
         self.deactivate_closed(activation);
     }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::alarm::{SetTimer, TimerEpoch};
@@ -177,17 +176,11 @@ pub(crate) enum PlacementMessage {
     Timer(TimerEpoch),
     Sweep,
     /// Deactivate these grains within the grace period of a shutdown, but keep activating grains on request.
-    WindDown {
-        grace: Duration,
-        activations: Vec<ActivationId>,
-    },
-    /// Deactivate all grains, and reply with the number that had to be stopped forcibly.
-    ShutDown {
-        grace: Duration,
-        /// How long after the grace period the remaining grains and parcels are abandoned.
-        extension: Duration,
-        reply: oneshot::Sender<usize>,
-    },
+    WindDown(Vec<ActivationId>),
+    /// Deactivate all grains, and reply once they and their parcels are gone.
+    ShutDown(oneshot::Sender<()>),
+    /// A shutdown has shortened the grace period.
+    DeadlinesChanged,
     /// Find the local activation of a grain.
     Find(ClusterIdentity, oneshot::Sender<Option<ActivationId>>),
     /// Ask the member of a grain what it is doing, and log that.

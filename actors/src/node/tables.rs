@@ -6,7 +6,6 @@ pub(super) mod backlog;
 pub(super) mod cpu;
 pub(super) mod failed_starts;
 pub(super) mod in_flight;
-pub(super) mod jobs;
 pub(super) mod lease;
 pub(super) mod locations;
 pub(super) mod memory;

@@ -27,6 +27,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use gristmill_core::departure::Activity;
 use gristmill_core::request::{Failure, NotDeliveredReason};
 use gristmill_core::transaction::{
     self, CommitError, Due, Environment, Event, Scan, Snapshot, StoredAnswer, StoredCall, Verdict, Write,
@@ -349,7 +350,7 @@ impl Driver {
             CommitWaiter::new(None, WaiterKind::Call(ReplyTo::local(caller), Reply::empty()))
         });
         if let Some(answered) = answered {
-            let waiting = self.cluster.instance().end_of_flushes.run_until_cancelled(answered);
+            let waiting = self.cluster.instance().departure.during(Activity::Flushes, answered);
             drop(Box::pin(timeout(CHECK_TIMEOUT, waiting)).await);
         }
     }
@@ -369,10 +370,7 @@ impl Driver {
     }
 
     /// Called when the activation has ended. Calls that are still waiting fail with an unknown outcome.
-    pub(crate) fn abort(self: &Arc<Self>) {
-        let node = self.cluster.instance();
-        // Only an immediate shutdown is treated like a crash.
-        let is_crash = node.is_stopping() && !node.is_draining.load(Ordering::SeqCst) && node.fenced().is_none();
+    pub(crate) fn abort(self: &Arc<Self>, is_crash: bool) {
         if is_crash {
             self.submit(self.lock(), Input::Abort);
         }

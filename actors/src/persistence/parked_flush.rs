@@ -19,13 +19,14 @@ use crate::call::outcome::Outcome;
 use crate::node::context::ClusterContext;
 use crate::node::index;
 use crate::runtime::clock::wall_clock;
+use crate::telemetry::losses::Loss;
 use crate::telemetry::warn_throttled;
 
 /// Returns once an encoded flush is stored, or its loss is reported. It can be cancelled and repeated.
 pub(crate) async fn store_parked_flush(cluster: &ClusterContext, grain: &ClusterIdentity, encoded: Bytes) {
     match ParkedFlush::decode(encoded) {
         Ok(flush) => ArrivedFlush::new(cluster, grain, flush).store().await,
-        Err(error) => cluster.instance().telemetry.lost_unsaved_state(grain, &error),
+        Err(error) => cluster.instance().telemetry.report_loss(Loss::UnsavedState, grain, &error),
     }
 }
 
@@ -93,7 +94,7 @@ impl<'a> ArrivedFlush<'a> {
 
     fn give_up(&self, error: &StorageError) {
         if self.flush.unsaved_since().is_some() {
-            self.cluster.instance().telemetry.lost_unsaved_state(self.grain, error);
+            self.cluster.instance().telemetry.report_loss(Loss::UnsavedState, self.grain, error);
         }
     }
 }

@@ -99,7 +99,7 @@ impl Plan {
 
     async fn call(&self, options: &Options, trace: SmolStr) -> Result<Reply, RequestError> {
         // A shutdown waits for the call, also between its attempts.
-        let _in_flight = self.cluster.node().in_flight.enter().ok_or(RequestError::NotRunning)?;
+        let _in_flight = self.cluster.node().begin_call().ok_or(RequestError::NotRunning)?;
         if self.cluster.node().cpu.sheds(|| (!InternalCaller::is_current()).then(|| self.timeout(options))) {
             return shed().await;
         }

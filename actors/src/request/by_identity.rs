@@ -94,7 +94,7 @@ fn route(node: &Node, grain: &GrainRef) -> Option<(Arc<Endpoint>, Arc<Connection
     let GrainRef { identity, hash, .. } = grain;
     let is_cached = node.pids.get(*hash, identity).is_some();
     let needs_flush = node.backlog.has(identity) || !node.pids.recipients(identity).is_empty();
-    if is_cached || needs_flush || node.fenced().is_some() || identity.validate().is_err() {
+    if is_cached || needs_flush || node.departure.fenced().is_some() || identity.validate().is_err() {
         return None;
     }
     let endpoint = with_owner(node, grain, |owner| node.peers.endpoint(owner.id, &owner.address))?;

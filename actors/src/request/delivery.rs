@@ -72,7 +72,7 @@ impl GrainRef {
         let now = Instant::now();
         node.telemetry.metrics.requests.add_one();
         let observed = self.observe(node, message.name(), expect, now);
-        let in_flight = node.in_flight.enter();
+        let in_flight = node.begin_call();
 
         let inherited = || Some(Running::deadline()?.saturating_duration_since(now));
         let timeout = self.timeout.or_else(inherited).unwrap_or(node.config.request_timeout);

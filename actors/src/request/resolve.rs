@@ -1,7 +1,6 @@
 //! Locates a grain that is not in the PID cache.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use futures_util::future::BoxFuture;
 use gristmill_core::placement::{Location, Unresolved};
@@ -13,7 +12,6 @@ use super::GrainRef;
 use super::error::{AttemptError, unreachable_failure};
 use super::message::Expect;
 use crate::call::request_error::RequestError;
-use crate::node::settings::OnEviction;
 use crate::node::{Node, Pid, PidCacheMessage};
 
 /// A lookup of a grain. It has no deadline; dropping it withdraws it.
@@ -30,12 +28,10 @@ impl GrainRef {
             match resolve(&node, identity, early).await {
                 Some(resolved) => Ok(resolved.map_err(Failure::Unresolved)?),
                 // The node may rejoin before the deadline.
-                None if node.fenced().is_some() && node.config.on_eviction == OnEviction::Rejoin => {
+                None if node.departure.will_rejoin() && node.departure.fenced().is_some() => {
                     Err(unreachable_failure("this node was cut off and is about to rejoin").into())
                 }
-                None if node.is_restarting.load(Ordering::SeqCst) => {
-                    Err(unreachable_failure("this node is about to rejoin").into())
-                }
+                None if node.departure.will_rejoin() => Err(unreachable_failure("this node is about to rejoin").into()),
                 None => Err(AttemptError::Final(RequestError::NotRunning)),
             }
         })
@@ -49,7 +45,7 @@ async fn resolve(node: &Arc<Node>, identity: Arc<ClusterIdentity>, early: bool) 
     if node.hosts_locally(&identity.kind) {
         let resolved = resolve_here(node, Arc::clone(&identity), early).await?;
         // Once a shutdown has drained the local grains, another host serves the remaining calls.
-        if !matches!(resolved, Err(Unresolved::ShuttingDown)) || node.fenced().is_some() {
+        if !matches!(resolved, Err(Unresolved::ShuttingDown)) || node.departure.fenced().is_some() {
             return Some(resolved);
         }
     } else if node.view.load().owner(&identity).is_some_and(|owner| owner.id == node.me.id) {

@@ -148,7 +148,7 @@ impl ClusterGossip {
 
     pub(super) async fn ask<T>(&self, message: impl Fn(oneshot::Sender<T>) -> GossipMessage) -> Result<T, GossipError> {
         let node = self.cluster.node();
-        if node.role == Role::Client && !node.is_withdrawn() {
+        if node.role == Role::Client && !node.departure.is_withdrawn() {
             return Err(GossipError::NotAMember);
         }
         self.cluster.ask_part(|parts| &parts.gossip, message).await.map_err(|_| GossipError::NotRunning)

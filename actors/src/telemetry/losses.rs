@@ -1,34 +1,192 @@
-//! Reports state that a running member has lost.
+//! Reports what a running node has lost. The log line, the metric, the problem and the alert follow from the [`Loss`].
+
+mod tally;
 
 use std::fmt::Display;
 
 use gristmill_messages::{ClusterIdentity, logging};
 
+pub(crate) use self::tally::{Report, Tally};
+use super::metrics::{Metrics, SharedCounter};
 use super::{Telemetry, observer};
 use crate::call::outcome::Outcome;
 
-impl Telemetry {
-    pub(crate) fn lost_parcel(&self, identity: &ClusterIdentity, has_flush: bool, cause: &dyn Display) {
-        if has_flush { self.lost_unsaved_state(identity, cause) } else { self.lost_moved_state(identity, cause) }
+/// What a grain has lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Loss {
+    UnsavedState,
+    MovedState,
+    /// The changed state of a memory grain that was not moving.
+    MemoryState,
+    /// Those that an untyped topic has only in memory.
+    Subscriptions,
+    FailedHook,
+    SkippedHook,
+}
+
+/// How a loss is logged.
+enum Log {
+    Error,
+    /// Not throttled, because an operator may have to repair the data of each grain.
+    Warning,
+    /// For a loss that one fault causes in all grains.
+    ThrottledWarning,
+    Debug,
+}
+
+impl Loss {
+    pub(crate) const fn of_parcel(has_flush: bool) -> Self {
+        if has_flush { Self::UnsavedState } else { Self::MovedState }
     }
 
-    pub(crate) fn lost_unsaved_state(&self, identity: &ClusterIdentity, cause: &dyn Display) {
-        let problem = "acknowledged write-behind changes may be lost";
-        observer::state_lost(identity, problem, cause);
-        self.metrics.lost_unsaved_states.add_one();
-        logging::error!(%identity, error = cause.to_string(), "{problem}");
-        self.failure(identity, "", Outcome::Failed, &format_args!("{problem}: {cause}"));
-    }
+    const fn row(self) -> (LossMetric, Log, &'static str) {
+        use Log::{Debug, Error, ThrottledWarning, Warning};
+        use LossMetric::{Deactivations, MemoryStates, MovedStates, UnsavedStates};
 
-    /// The warning is throttled, because the last host of a kind drops the states of all its grains.
-    fn lost_moved_state(&self, identity: &ClusterIdentity, cause: &dyn Display) {
-        let problem = "the memory of a moving grain was dropped";
-        observer::state_lost(identity, problem, cause);
-        let is_first = self.metrics.lost_moved_states.recent().is_none();
-        self.metrics.lost_moved_states.add_one();
-        if self.warnings.admit() || is_first {
-            logging::warn!(%identity, %cause, "{problem}");
+        match self {
+            Self::UnsavedState => (UnsavedStates, Error, "acknowledged write-behind changes may be lost"),
+            Self::MovedState => (MovedStates, ThrottledWarning, "the memory of a moving grain was dropped"),
+            Self::MemoryState => (MemoryStates, Debug, "a memory grain was reset"),
+            Self::Subscriptions => (
+                MemoryStates,
+                ThrottledWarning,
+                "a topic has stopped, which ends the subscriptions that are not stored",
+            ),
+            Self::FailedHook => (Deactivations, Warning, "on_deactivate failed"),
+            Self::SkippedHook => (Deactivations, ThrottledWarning, "on_deactivate was skipped"),
         }
-        self.failure(identity, "", Outcome::Failed, &format_args!("{problem}: {cause}"));
+    }
+}
+
+/// A metric that counts losses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs, reason = "each has its name and its problem")]
+pub enum LossMetric {
+    UnsavedStates,
+    MovedStates,
+    MemoryStates,
+    Deactivations,
+    Messages,
+    TopicMessages,
+}
+
+/// How operators learn that a [`LossMetric`] has grown.
+#[derive(Debug, Clone, Copy)]
+pub struct LossProblem {
+    /// Its name in the admin API.
+    pub condition: &'static str,
+    /// The rule in `docs/operations/alerts.yml`.
+    pub alert: &'static str,
+    /// The text before the count.
+    pub predicate: &'static str,
+    /// What is counted.
+    pub unit: &'static str,
+    /// The consequence, and what to do.
+    pub effect: &'static str,
+}
+
+impl LossMetric {
+    /// In the order of their problems.
+    pub const ALL: [Self; 6] = [
+        Self::UnsavedStates,
+        Self::MovedStates,
+        Self::MemoryStates,
+        Self::Deactivations,
+        Self::Messages,
+        Self::TopicMessages,
+    ];
+
+    /// Its field in a [`MetricsSnapshot`](crate::MetricsSnapshot).
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::UnsavedStates => "lost_unsaved_states",
+            Self::MovedStates => "lost_moved_states",
+            Self::MemoryStates => "lost_memory_states",
+            Self::Deactivations => "failed_deactivations",
+            Self::Messages => "lost_messages",
+            Self::TopicMessages => "missed_topic_messages",
+        }
+    }
+
+    /// `None` if an increase needs no attention.
+    #[must_use]
+    pub const fn problem(self) -> Option<LossProblem> {
+        Some(match self {
+            // Each deployment resets the memory grains that are not movable.
+            Self::MemoryStates => return None,
+            Self::UnsavedStates => LossProblem {
+                condition: "state_lost",
+                alert: "GristmillUnsavedStateIsLost",
+                predicate: "may have lost the write-behind changes of",
+                unit: "grain",
+                effect: "Those changes were acknowledged. Its log names each grain and the cause.",
+            },
+            Self::MovedStates => LossProblem {
+                condition: "moved_state_lost",
+                alert: "GristmillMovedStateIsLost",
+                predicate: "has dropped the memory of",
+                unit: "moving grain",
+                effect: "Such a grain starts from its default. Pause any deployment, and find the cause in the \
+                         member's log.",
+            },
+            Self::Deactivations => LossProblem {
+                condition: "deactivation_failed",
+                alert: "GristmillDeactivationsFail",
+                predicate: "has not completed the on_deactivate of",
+                unit: "grain",
+                effect: "Whatever such a hook was to save or send is lost. Its log has the cause.",
+            },
+            Self::Messages => LossProblem {
+                condition: "messages_lost",
+                alert: "GristmillMessagesAreLost",
+                predicate: "has lost",
+                unit: "one-way message",
+                effect: "A mailbox was full, or a grain did not activate. Its log names the grains.",
+            },
+            Self::TopicMessages => LossProblem {
+                condition: "topic_messages_missed",
+                alert: "GristmillTopicMessagesAreMissed",
+                predicate: "may have missed",
+                unit: "topic message",
+                effect: "Such messages are not delivered again. Its log names the topics and the cause.",
+            },
+        })
+    }
+
+    const fn counter(self, metrics: &Metrics) -> &SharedCounter {
+        match self {
+            Self::UnsavedStates => &metrics.lost_unsaved_states,
+            Self::MovedStates => &metrics.lost_moved_states,
+            Self::MemoryStates => &metrics.lost_memory_states,
+            Self::Deactivations => &metrics.failed_deactivations,
+            Self::Messages => &metrics.lost_messages,
+            Self::TopicMessages => &metrics.missed_topic_messages,
+        }
+    }
+}
+
+impl Telemetry {
+    pub(crate) fn report_loss(&self, loss: Loss, identity: &ClusterIdentity, cause: &dyn Display) {
+        let (metric, log, message) = loss.row();
+        let counter = metric.counter(&self.metrics);
+        let is_first = counter.recent().is_none();
+        counter.add_one();
+        self.tally.count_loss(metric, identity);
+
+        match log {
+            Log::Error => logging::error!(%identity, error = cause.to_string(), "{message}"),
+            Log::Warning => logging::warn!(%identity, error = %cause, "{message}"),
+            Log::ThrottledWarning if self.warnings.admit() || is_first => {
+                logging::warn!(%identity, %cause, "{message}")
+            }
+            Log::ThrottledWarning => {}
+            Log::Debug => logging::debug!(%identity, %cause, "{message}"),
+        }
+        // These two break a guarantee, so they also appear among the kind's errors and in a simulation's report.
+        if matches!(loss, Loss::UnsavedState | Loss::MovedState) {
+            observer::state_lost(identity, message, cause);
+            self.failure(identity, "", Outcome::Failed, &format_args!("{message}: {cause}"));
+        }
     }
 }

@@ -47,6 +47,7 @@ use fnv::FnvBuildHasher;
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash};
 use hashbrown::HashMap;
 
+use super::deactivation::Cause;
 use super::handover::{Confirmation, Handover, Held, HeldRequest, Poll, Readiness};
 use super::moves::SealedParcel;
 use super::rendezvous::Rendezvous;
@@ -217,7 +218,7 @@ pub struct Activations {
     /// A grace period has replaced the drain timeouts.
     has_grace_period: bool,
     /// Also set if a shutdown was halted, whose phase stays.
-    is_halted: bool,
+    halted_by: Option<Cause>,
     parcels: Parcels,
     /// The parcels of new activations, until the driver takes them.
     resuming: BTreeMap<ActivationId, SealedParcel>,
@@ -247,7 +248,7 @@ impl Activations {
             drained_first: Vec::new(),
             pacing: Pacing::default(),
             has_grace_period: false,
-            is_halted: false,
+            halted_by: None,
             parcels: Parcels::default(),
             resuming: BTreeMap::new(),
             transfers: Transfers::default(),
@@ -289,10 +290,13 @@ impl Activations {
             InternalInput::DrainFirst(kind) => self.drained_first.push(kind),
             InternalInput::PaceDrains(kind) => self.pacing.insert(kind),
             InternalInput::WindDown { grace, activations } => self.wind_down(now, grace, activations, out),
-            InternalInput::ExtendShutdown(extension) => {
+            InternalInput::SetDeadlines { grace, limit } => {
                 if let DirectoryPhase::ShuttingDown { deadline, .. } = &mut self.phase {
-                    *deadline = *deadline + extension;
+                    *deadline = now + limit;
                 }
+                self.pacing.shorten_shutdown(now, grace);
+                self.local.shorten_postponement(now, grace);
+                self.settle(now, out);
             }
             InternalInput::DeactivateOnRequest(activation) => {
                 if self.parcels.get(activation).is_some_and(|parcel| !parcel.has_flush) {
@@ -321,6 +325,11 @@ impl Activations {
             InternalInput::Parked(activation, end, parcel) => {
                 self.handover.clock.advance(now);
                 self.park(now, activation, end, parcel, out);
+                self.settle(now, out);
+            }
+            InternalInput::Halt(cause) => {
+                self.handover.clock.advance(now);
+                self.halt(cause, out);
                 self.settle(now, out);
             }
             InternalInput::StartFetching => {
@@ -376,7 +385,7 @@ impl Activations {
             Input::Ended(activation, reason) => self.remove(now, activation, Ok(reason), out),
             Input::Deactivate(activation, reason) => self.drain(now, activation, reason, out),
             Input::ShutDown(grace) => self.shut_down(now, grace, out),
-            Input::Halt => self.halt(out),
+            Input::Halt => self.halt(Cause::ImmediateShutdown, out),
             Input::TimerFired(epoch) => {
                 if self.alarm.fired(epoch) {
                     self.wake(now, out);
@@ -467,10 +476,20 @@ impl Activations {
         self.handover.serves() || self.is_ending()
     }
 
-    /// Whether the node has halted or is shutting down. Until then, [`Effect::Stop`] means that a drain has timed out.
+    /// The cause of an [`Effect::Stop`] that the last input has emitted.
     #[doc(hidden)]
     #[must_use]
-    pub const fn is_ending(&self) -> bool {
+    pub fn stop_cause(&self, activation: ActivationId) -> Cause {
+        match self.halted_by {
+            Some(cause) => cause,
+            None if self.is_ending() => Cause::Abandoned,
+            None if self.drain_reason(activation) == Some(DeactivationReason::OwnershipMoved) => Cause::MoveTimeout,
+            None => Cause::DrainTimeout,
+        }
+    }
+
+    /// Whether the node has halted or is shutting down.
+    const fn is_ending(&self) -> bool {
         !matches!(self.phase, DirectoryPhase::Idle | DirectoryPhase::Serving)
     }
 
@@ -767,7 +786,7 @@ impl Activations {
             SlotState::Draining { .. } => {
                 assert!(may_run || waiters == 0, "requests wait for an activation that cannot start")
             }
-            SlotState::Parked { .. } => assert!(waiters == 0 && !self.is_halted),
+            SlotState::Parked { .. } => assert!(waiters == 0 && self.halted_by.is_none()),
         }
         assert!(slot.activation.get() < self.next.get(), "an activation id that was never assigned");
     }

@@ -1,6 +1,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ractor::ActorProcessingErr;
+use tokio::time::Instant;
 
 use super::*;
 use crate::cluster::{ClusterActor, Shutdown};
@@ -108,7 +109,6 @@ async fn shutdown_during_rejoin_stops_both_instances() {
         let (cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
         let address = context.address().clone();
         context.node().fence(FenceReason::DeclaredDead { by: MemberId::new(1) });
-        cluster.actor().cast(ClusterMessage::signal(NodeSignal::Fenced)).unwrap();
         let deadline = Instant::now() + Duration::from_secs(30);
         while provider.seen()[0] < instances || provider.seen()[1] < 1 {
             assert!(Instant::now() < deadline, "never rejoins: {:?}", provider.seen());

@@ -8,6 +8,7 @@ use tokio::time::sleep;
 
 use super::Cell;
 use crate::persistence::store_parked_flush;
+use crate::telemetry::losses::Loss;
 
 const OWNER_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -32,7 +33,7 @@ impl Cell {
             Ok(result) => result?,
             Err(panic) => {
                 let cause = format_args!("indexing the moved state {panic}");
-                self.context.cluster.instance().telemetry.lost_unsaved_state(&self.context.identity, &cause);
+                self.context.report_loss(Loss::UnsavedState, &cause);
             }
         }
         self.context.forget_arrived_flush();

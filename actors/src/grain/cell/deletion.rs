@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use gristmill_core::placement::DeactivationReason;
+use gristmill_core::placement::deactivation::{Cause, Start};
 use gristmill_core::transaction::job::{CallingJob, Message};
 use gristmill_storage::{Reminder, StorageError};
 
@@ -57,7 +57,7 @@ impl Cell {
         {
             let mut work = lock(&self.work);
             let mut inner = self.lock();
-            inner.drain.get_or_insert(DeactivationReason::Stopped);
+            self.apply(&mut inner, Cause::Stopped, Start::Deferred);
             for queue in work.iter_mut().map(|work| &mut work.queue).chain([&mut inner.mailbox]) {
                 for message in std::mem::take(queue) {
                     if is_own(&message, reminders) {

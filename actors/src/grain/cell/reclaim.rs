@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gristmill_core::placement::DeactivationReason;
+use gristmill_core::placement::deactivation::{Cause, Start};
 use gristmill_core::placement::memory::Reclaim;
 
 use super::Cell;
@@ -24,7 +24,7 @@ impl Cell {
 
         // Under the lock, no turn can begin and leave unsaved state.
         let mut inner = self.lock();
-        if inner.drain.is_some() {
+        if inner.is_closed() {
             return Reclaim::AlreadyDeactivating;
         }
         // Ticks may keep a grain busy or unsaved at every check.
@@ -44,7 +44,7 @@ impl Cell {
         if !driver.is_settled() && !only_ticks {
             return Reclaim::Refused;
         }
-        inner.drain = Some(DeactivationReason::MemoryPressure);
+        self.apply(&mut inner, Cause::MemoryPressure, Start::Deferred);
         Reclaim::Deactivating
     }
 

@@ -3,10 +3,10 @@
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::Poll;
 
 use futures_util::future::BoxFuture;
+use gristmill_core::placement::deactivation::{Cause, Phase, Start};
 use gristmill_core::placement::{DeactivationReason, Unresolved};
 use gristmill_core::request::Failure;
 use tokio::time::Instant;
@@ -15,8 +15,9 @@ use super::user_code::Interruption;
 use super::{AnyGrain, Cell, TaskExit, TaskStart};
 use crate::call::outcome::Outcome;
 use crate::call::{ActivationHandle as _, Ended, Envelope, ErrorCode, GrainError, Running};
-use crate::grain::deactivation::HookProgress;
 use crate::request::serve_backlog;
+use crate::runtime::sync::lock;
+use crate::telemetry::losses::Loss;
 use crate::telemetry::observer;
 
 impl Cell {
@@ -24,18 +25,17 @@ impl Cell {
     /// runtime that has shut down drops the task immediately.
     pub(super) fn spawn(self: Arc<Self>, start: TaskStart) {
         let cell = Arc::clone(&self);
-        let mut task =
-            CellTask { start: Some(start), end: TaskExit::Deactivated(DeactivationReason::Unresponsive), cell: self };
+        let mut task = CellTask { start: Some(start), end: TaskExit::Cancelled, cell: self };
         cell.context.cluster.node().runtime.spawn(async move {
             let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
             task.cell.lock().waker = Some(waker);
             let Some(start) = task.start.take() else { return };
             let end = {
-                let stopped = &task.cell.stopped;
+                let phase = &task.cell.phase;
                 let mut main_loop = pin!(task.cell.main_loop(start));
                 poll_fn(move |cx| {
-                    if stopped.load(Ordering::Acquire) {
-                        return Poll::Ready(TaskExit::Deactivated(DeactivationReason::Unresponsive));
+                    if phase.has_reached(Phase::Stopped) {
+                        return Poll::Ready(TaskExit::Cancelled);
                     }
                     main_loop.as_mut().poll(cx)
                 })
@@ -43,25 +43,35 @@ impl Cell {
             };
             task.end = end;
             if !matches!(task.end, TaskExit::Cold) {
-                task.cell.context.shut_down_tasks().await;
-                if task.cell.stopped.load(Ordering::Acquire)
-                    && let Some(driver) = task.cell.context.known_driver()
-                    && Box::pin(driver.recovery().finish_after_stop()).await
-                {
-                    task.cell.lock().on_deactivate = HookProgress::NotDue;
-                }
-                if let TaskExit::Deactivated(reason) = task.end {
-                    let progress = task.cell.lock().on_deactivate;
-                    task.cell.context.report_unfinished_hook(progress, reason);
-                }
-                if matches!(task.end, TaskExit::Deactivated(DeactivationReason::Panicked)) {
-                    task.cell.context.forgo_memory();
-                }
-                task.cell.pack_parcel();
-                Box::pin(task.cell.await_publications()).await;
+                Box::pin(task.cell.conclude(&task.end)).await;
             }
             drop(task);
         });
+    }
+
+    /// Finishes the work that outlasts the grain's code, reports its hook, and packs its parcel.
+    async fn conclude(&self, exit: &TaskExit) {
+        self.context.shut_down_tasks().await;
+        let driver = self.context.known_driver();
+        if self.has_reached(Phase::Stopped)
+            && let Some(driver) = driver
+            && Box::pin(driver.recovery().finish_after_stop()).await
+        {
+            self.lock().ending.finish_hook();
+        }
+        // The directory may not know of this end yet, so new messages have to wait in the mailbox until now.
+        self.await_publications().await;
+
+        match exit {
+            TaskExit::Cold | TaskExit::NotActivated(_) => return,
+            TaskExit::Deactivated(cause) => self.apply(&mut self.lock(), *cause, Start::Now),
+            TaskExit::Cancelled => {}
+        }
+        if driver.is_some_and(|driver| driver.has_deleted()) {
+            self.apply(&mut self.lock(), Cause::Deleted, Start::Now);
+        }
+        self.context.report_unfinished_hook(self.ending());
+        self.pack_parcel();
     }
 
     /// The handle of a struct grain wraps this cell, and has the state.
@@ -98,7 +108,7 @@ impl Cell {
         Running::recycle(running);
         let is_postponed = || self.context.known_driver().is_some_and(|driver| driver.is_start_postponed());
         if self.settings.has_on_deactivate && matches!(made, Ok(Ok(_))) && !is_postponed() {
-            self.lock().on_deactivate = HookProgress::Due;
+            self.lock().ending.require_hook();
         }
         made
     }
@@ -154,37 +164,40 @@ impl Cell {
                     // The grain's memory differs from what is stored.
                     driver.finish().await;
                     driver.checked().await;
-                    return TaskExit::Deactivated(DeactivationReason::Stopped);
+                    return TaskExit::Deactivated(if driver.has_deleted() {
+                        Cause::Deleted
+                    } else {
+                        Cause::CommitFailed
+                    });
                 }
             }
 
             self.await_lease().await;
-            let reason = self.lock().drain.unwrap_or(DeactivationReason::Stopped);
-            if reason != DeactivationReason::Discarded {
-                self.run_on_deactivate(grain, reason).await;
+            let (cause, runs_hook) = {
+                let ending = &mut self.lock().ending;
+                (ending.cause().unwrap_or(Cause::Stopped), ending.begin_hook())
+            };
+            if runs_hook {
+                self.run_on_deactivate(grain, cause.rule().reason).await;
             }
             if let Some(driver) = self.context.known_driver() {
                 driver.finish().await;
                 driver.checked().await;
             }
-            TaskExit::Deactivated(reason)
+            TaskExit::Deactivated(cause)
         })
     }
 
     async fn run_on_deactivate(&self, grain: &mut dyn AnyGrain, reason: DeactivationReason) {
-        if let progress @ HookProgress::Due = &mut self.lock().on_deactivate {
-            *progress = HookProgress::Running;
-        }
-        self.context.begin_on_deactivate();
         let mut running = self.running();
         let ended = self.run("on_deactivate", None, &mut running, || grain.deactivate(reason, &self.context)).await;
-        self.lock().on_deactivate = HookProgress::NotDue;
+        self.lock().ending.finish_hook();
         if ended.is_err()
             && let Some(running) = running
         {
             let error = format!("the grain panicked: {}", running.panic);
             self.context.record_error("on_deactivate", None, Outcome::Failed, &error);
-            self.context.report_failed_deactivation(&error);
+            self.context.report_loss(Loss::FailedHook, &error);
         }
     }
 
@@ -206,7 +219,7 @@ impl Cell {
     /// meantime, puts the message back and returns `false`.
     pub(super) async fn may_resume(&self, message: &Envelope) -> bool {
         self.await_lease().await;
-        if !self.lock().is_discarded() {
+        if self.lock().may_begin_turn() {
             return true;
         }
         let unhandled = message.copy_for(self.take_caller().reply);
@@ -230,18 +243,20 @@ impl Drop for CellTask {
         if !matches!(self.end, TaskExit::Cold)
             && let Some(driver) = cell.context.known_driver()
         {
-            driver.abort();
+            driver.abort(cell.ending().is_crash());
         }
         let ended = match std::mem::replace(&mut self.end, TaskExit::Cold) {
             TaskExit::Cold => return,
-            TaskExit::Deactivated(reason) => Ended::Deactivated(activation, reason),
+            TaskExit::Deactivated(cause) => Ended::Deactivated(activation, cause.rule().reason),
+            TaskExit::Cancelled => Ended::Deactivated(activation, DeactivationReason::Unresponsive),
             TaskExit::NotActivated(refusal) => Ended::NotActivated(activation, refusal),
         };
         // A grain is dropped before its activation ends.
         self.start = None;
-        cell.close().waker = None;
+        cell.close(lock(&cell.work), cell.lock());
+        cell.lock().waker = None;
         observer::activation_ended(&cell.context.identity, &ended);
-        cell.context.ended(ended);
+        cell.context.ended(ended, cell.ending());
         serve_backlog(cell.context.cluster.instance(), &cell.context.identity);
     }
 }

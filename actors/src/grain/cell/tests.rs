@@ -45,7 +45,7 @@ impl Grain for Script {
             "panics" => panic!("scripted panic"),
             "hangs" => std::future::pending().await,
             "quits" => context.stop(),
-            "stops" => self.0.cell.lock().unwrap().upgrade().unwrap().stop(),
+            "stops" => self.0.cell.lock().unwrap().upgrade().unwrap().end(Cause::DrainTimeout, Start::Deferred),
             _ => {}
         }
         Ok(())
@@ -120,7 +120,7 @@ impl Activator for Reports {
 
     fn discard(&self, _: &Arc<Node>, _: Option<gristmill_messages::TopologyVersion>) {}
 
-    fn halt(&self, _: &Arc<Node>) {}
+    fn halt(&self, _: &Arc<Node>, _: Cause) {}
 
     fn close(&self) {}
 }
@@ -137,8 +137,8 @@ struct Fixture {
 impl Fixture {
     /// Stops the cell as the placement actor does.
     fn stop(&self) {
-        self.cell.stop();
-        self.cell.drain(DeactivationReason::Unresponsive);
+        self.cell.end(Cause::DrainTimeout, Start::Deferred);
+        self.cell.end(Cause::DrainTimeout, Start::Now);
     }
 
     /// A cell whose task has not run yet, if the test is on one thread.
@@ -399,8 +399,8 @@ async fn drain_finishes_the_queue_and_rejects_new_messages() {
     let mut fixture = Fixture::cold(settings()).await;
     let queued = [fixture.send("wait"), fixture.send("a"), fixture.send("b")];
     fixture.until_turn(1).await;
-    fixture.cell.drain(DeactivationReason::Idle);
-    fixture.cell.drain(DeactivationReason::ShuttingDown);
+    fixture.cell.end(Cause::Idle, Start::Now);
+    fixture.cell.end(Cause::MemberLeaves, Start::Now);
     assert_eq!(fixture.refuses("late"), Some(NotDeliveredReason::Stopping));
     assert_eq!(*fixture.seen.deactivated.lock().unwrap(), None);
     fixture.seen.gate.add_permits(1);
@@ -421,7 +421,7 @@ async fn grain_is_dropped_before_its_activation_ends() {
                 fixture.busy().await;
             }
             match how {
-                "drain" => fixture.cell.drain(DeactivationReason::Idle),
+                "drain" => fixture.cell.end(Cause::Idle, Start::Now),
                 "panic" => drop(failure(fixture.send("panic")).await),
                 _ => fixture.stop(),
             }
@@ -435,7 +435,7 @@ async fn grain_is_dropped_before_its_activation_ends() {
 async fn activation_ends_even_if_on_deactivate_fails() {
     for identity in ["panics last", "hangs last"] {
         let mut fixture = Fixture::start(identity, settings()).await;
-        fixture.cell.drain(DeactivationReason::Idle);
+        fixture.cell.end(Cause::Idle, Start::Now);
         fixture.until(|fixture| fixture.seen.deactivated.lock().unwrap().is_some()).await;
         if identity == "hangs last" {
             fixture.stop();
@@ -451,7 +451,7 @@ async fn stop_leaves_only_the_running_call_unknown() {
     let taken = fixture.send("a");
     fixture.until_turn(1).await;
     let queued = fixture.send("b");
-    fixture.cell.drain(DeactivationReason::ShuttingDown);
+    fixture.cell.end(Cause::MemberLeaves, Start::Now);
     fixture.stop();
     assert!(matches!(failure(running).await, Unanswered::Failed(Failure::UnknownOutcome(_))));
     assert_eq!(refusal(taken).await, NotDeliveredReason::Stopping);
@@ -673,7 +673,7 @@ async fn every_call_is_answered_when_a_grain_ends() {
         });
         fixture.until_turn(round % 20).await;
         match round % 2 {
-            0 => fixture.cell.drain(DeactivationReason::Idle),
+            0 => fixture.cell.end(Cause::Idle, Start::Now),
             _ => fixture.stop(),
         }
         let mut sum = (0, 0);

@@ -5,7 +5,9 @@ use std::slice;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use gristmill_core::placement::DeactivationReason;
+use gristmill_core::placement::deactivation::Cause;
+#[cfg(feature = "serde")]
+use gristmill_core::placement::deactivation::Start;
 use gristmill_core::request::NotDeliveredReason;
 use gristmill_core::transaction::IdempotencyKey;
 use gristmill_messages::Payload;
@@ -125,7 +127,7 @@ impl Cell {
     ///
     /// The activation is kept. Rejections may be frequent, and deactivating after each one would retry the queued calls
     /// out of order and read the durable calls again.
-    pub(super) async fn reload(&self, grain: &mut Option<Box<dyn AnyGrain>>) -> ControlFlow<DeactivationReason> {
+    pub(super) async fn reload(&self, grain: &mut Option<Box<dyn AnyGrain>>) -> ControlFlow<Cause> {
         let Some(driver) = self.context.known_driver() else { return Continue(()) };
         self.await_commits(driver).await;
         if !driver.take_reload() {
@@ -140,7 +142,7 @@ impl Cell {
         if grain.is_none() {
             driver.close();
             driver.settled().await;
-            return Break(DeactivationReason::Stopped);
+            return Break(Cause::CommitFailed);
         }
         Continue(())
     }
@@ -165,11 +167,11 @@ impl Cell {
         let may_be_down = || node.config.storage.as_ref().is_some_and(|storage| storage.monitor().may_be_down());
         let is_reclaimed = std::mem::take(&mut inner.reclaim_sweeps) > 0 && !may_be_down();
         let is_idle = self.settings.is_idle(inner.idle_sweeps, node.config.timing.sweep);
-        if !is_reclaimed && !is_idle || inner.is_in_use || inner.drain.is_some() || self.context.has_tasks() {
+        if !is_reclaimed && !is_idle || inner.is_in_use || inner.is_closed() || self.context.has_tasks() {
             return false;
         }
 
-        inner.drain = Some(if is_idle { DeactivationReason::Idle } else { DeactivationReason::MemoryPressure });
+        self.apply(&mut inner, if is_idle { Cause::Idle } else { Cause::MemoryPressure }, Start::Deferred);
         drop(inner);
         node.telemetry.metrics.memory_deactivations.add((!is_idle).into());
         self.context.cluster.deactivate(self.context.activation);
@@ -217,7 +219,7 @@ impl Cell {
         self.await_lease().await;
 
         let mut work = lock(&self.work);
-        if self.lock().is_discarded() {
+        if !self.lock().may_begin_turn() {
             return InternalStep::Done;
         }
         work.get_or_insert_default().queue.push_front(Envelope::ticket());

@@ -7,12 +7,11 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::Pin;
-use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use gristmill_core::placement::DeactivationReason;
+use gristmill_core::placement::deactivation::{Cause, Phase};
 use gristmill_core::request::Failure;
 use gristmill_core::transaction::RefusalLog;
 use tokio::time::Instant;
@@ -124,7 +123,7 @@ impl<'c> Turns<'c> {
     }
 
     /// Ends the turn. If a part of that has to wait, returns it as a future, which must complete before the next turn.
-    pub(super) fn end(&mut self, handled: Handled) -> Option<BoxFuture<'_, ControlFlow<DeactivationReason>>> {
+    pub(super) fn end(&mut self, handled: Handled) -> Option<BoxFuture<'_, ControlFlow<Cause>>> {
         let message = self.message.as_ref()?;
         self.cell.observe_turn(message, self.source, self.counted?, &mut self.running, &handled);
         if std::mem::take(&mut self.is_first) {
@@ -299,7 +298,7 @@ impl Cell {
         message: &'a Envelope,
         handled: Handled,
         grain: &'a mut Option<Box<dyn AnyGrain>>,
-    ) -> Option<BoxFuture<'a, ControlFlow<DeactivationReason>>> {
+    ) -> Option<BoxFuture<'a, ControlFlow<Cause>>> {
         let exclusive = self.context.known_driver().filter(|driver| driver.is_exclusive());
         match (handled, exclusive) {
             (Ok(answer), None) => {
@@ -326,7 +325,7 @@ impl Cell {
         &self,
         interruption: Interruption,
         grain: &mut Option<Box<dyn AnyGrain>>,
-    ) -> ControlFlow<DeactivationReason> {
+    ) -> ControlFlow<Cause> {
         let error = Err(interruption.error());
         if interruption == Interruption::Panicked && self.settings.on_panic == OnPanic::Keep {
             let must_reload = self.end_turn(error);
@@ -334,14 +333,14 @@ impl Cell {
         }
 
         let caller = self.take_caller().reply;
-        let reason = match interruption {
+        let cause = match interruption {
             Interruption::Panicked => {
                 caller.answer(error.clone());
-                DeactivationReason::Panicked
+                Cause::Panicked
             }
             Interruption::TimedOut(_) => {
                 caller.fail(Failure::UnknownOutcome(format!("the grain {interruption}")));
-                DeactivationReason::Unresponsive
+                Cause::TurnTimeout
             }
         };
         if let Some(driver) = self.context.known_driver() {
@@ -349,7 +348,7 @@ impl Cell {
             driver.end_turn(Caller::default(), error, None);
             driver.finish().await;
         }
-        Break(reason)
+        Break(cause)
     }
 
     #[cold]
@@ -414,11 +413,11 @@ impl Cell {
 
             // The batch is used up, so the mailbox becomes the next one.
             let mut inner = self.lock();
-            if self.stopped.load(Ordering::Relaxed) {
-                // `stop` has woken the task, which exits when it is polled again.
+            if self.has_reached(Phase::Stopped) {
+                // The task was woken, and exits when it is polled again.
                 return Poll::Pending;
             }
-            if inner.is_discarded() {
+            if !inner.may_begin_turn() {
                 return Poll::Ready(NextStep::Proceed);
             }
             if inner.mailbox.is_empty() {
@@ -451,7 +450,7 @@ fn error_text(handled: &Handled, running: Option<&Running>) -> Option<String> {
 impl CellState {
     /// Parks or ends a task that has no work.
     fn park_or_exit(&mut self, turn: &mut Turns<'_>) -> Poll<NextStep> {
-        if self.drain.is_some() {
+        if self.is_closed() {
             return Poll::Ready(NextStep::Proceed);
         }
         if std::mem::take(&mut self.is_in_use) {

@@ -40,9 +40,9 @@ impl<G: Grain> AnyGrain for G {
                     let Some(slow_path) = turns.end(handled) else { continue };
                     slow_path
                 };
-                if let Break(reason) = slow_path.await {
+                if let Break(cause) = slow_path.await {
                     cell.context.interrupt_streams();
-                    return TaskExit::Deactivated(reason);
+                    return TaskExit::Deactivated(cause);
                 }
             }
         })

@@ -6,6 +6,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_core::departure::Activity;
 use gristmill_core::stream::{Contact, HEARTBEAT_INTERVAL, MAX_SILENT_CHECKS};
 use gristmill_messages::MemberId;
 use tokio::sync::oneshot;
@@ -58,7 +59,7 @@ async fn watch(cluster: ClusterContext, reader: MemberId) {
         is_alive
     };
     while node.stream_readers.retain(reader, check) {
-        if node.end_of_streams.run_until_cancelled(sleep(check_interval(node))).await.is_none() {
+        if node.departure.during(Activity::Streams, sleep(check_interval(node))).await.is_none() {
             return;
         }
     }

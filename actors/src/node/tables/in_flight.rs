@@ -1,5 +1,5 @@
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use crate::runtime::sharded::Sharded;
 
@@ -7,7 +7,6 @@ use crate::runtime::sharded::Sharded;
 #[derive(Debug, Default)]
 pub(crate) struct InFlight {
     shards: Sharded<InFlightShard>,
-    closed: AtomicBool,
 }
 
 /// A call may start on one thread and end on another, so only the sums over all shards match.
@@ -21,22 +20,10 @@ struct InFlightShard {
 pub(crate) struct Entered<'a>(&'a InFlight);
 
 impl InFlight {
-    /// Registers a call. Returns `None` after [`close`](Self::close).
     #[inline]
-    pub(crate) fn enter(&self) -> Option<Entered<'_>> {
-        // Increment before checking, so that the closing thread sees every call that was admitted.
+    pub(in crate::node) fn enter(&self) -> Entered<'_> {
         self.shards.local().begun.fetch_add(1, SeqCst);
-        let entered = Entered(self);
-        if self.is_closed() { None } else { Some(entered) }
-    }
-
-    pub(crate) fn close(&self) {
-        self.closed.store(true, SeqCst);
-    }
-
-    #[inline]
-    pub(crate) fn is_closed(&self) -> bool {
-        self.closed.load(SeqCst)
+        Entered(self)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -61,10 +48,9 @@ mod tests {
     #[test]
     fn call_may_end_on_another_thread() {
         let in_flight = InFlight::default();
-        let calls: Vec<_> = (0..SHARDS).map(|_| in_flight.enter().unwrap()).collect();
-        in_flight.close();
+        let calls: Vec<_> = (0..SHARDS).map(|_| in_flight.enter()).collect();
         for call in calls {
-            assert!(in_flight.enter().is_none() && !in_flight.is_empty());
+            assert!(!in_flight.is_empty());
             std::thread::scope(|scope| scope.spawn(|| drop(call)).join().unwrap());
         }
         assert!(in_flight.is_empty());

@@ -11,7 +11,6 @@ pub(crate) mod work;
 use std::sync::atomic::AtomicU64;
 
 use tokio::sync::oneshot;
-use tokio_util::sync::CancellationToken;
 
 use self::deaths::Deaths;
 #[cfg(feature = "serde")]
@@ -40,9 +39,5 @@ pub(crate) struct Topics {
     pub(crate) handovers: Handovers,
     /// The hash of the last topology in which all members supported live topics.
     pub(crate) supported_in: AtomicU64,
-    /// Cancelled once the grains have drained.
-    pub(crate) closing: CancellationToken,
-    /// Cancelled when a shutdown has no more time for deliveries. They are still reported.
-    pub(crate) aborting: CancellationToken,
     pub(crate) work: PendingWork,
 }

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use gristmill_core::departure::Activity;
 use gristmill_core::transaction::Snapshot;
 use gristmill_core::transaction::write_behind::{self, Change, Effect, Event, Flush};
 use gristmill_storage::StorageError;
@@ -20,6 +21,7 @@ use crate::call::storage_error::after_activation;
 use crate::node::Work;
 use crate::runtime::clock::milliseconds;
 use crate::runtime::sync::lock;
+use crate::telemetry::losses::Loss;
 use crate::telemetry::unhandled::ErrorSource;
 
 /// How often the last flush checks whether it should be parked.
@@ -157,16 +159,16 @@ impl Flusher<'_> {
 
     /// Returns only if it has parked the flush.
     async fn park_if_stuck(self) {
-        let end_of_flushes = &self.driver.cluster.instance().end_of_flushes;
+        let departure = &self.driver.cluster.instance().departure;
         loop {
-            let is_overdue = end_of_flushes.is_cancelled();
+            let is_overdue = departure.has_ended(Activity::Flushes);
             let is_stuck = self.driver.lock().machine.should_park(self.driver.storage.monitor().had_outage());
             if (is_stuck || is_overdue) && self.host().is_some_and(|host| host.has_successor()) && self.park() {
                 return;
             }
             tokio::select! {
                 biased;
-                () = end_of_flushes.cancelled(), if !is_overdue => {}
+                () = departure.end_of(Activity::Flushes), if !is_overdue => {}
                 () = sleep(PARK_POLL_INTERVAL) => {}
             }
         }
@@ -265,7 +267,7 @@ pub(super) fn report(driver: &Driver, event: Event<StorageError>) {
     let identity = &driver.grain;
     match event {
         Event::Invalid(error) => node.telemetry.unhandled(ErrorSource::Flush, identity, "", &error),
-        Event::Lost(Some(error)) => node.telemetry.lost_unsaved_state(identity, &after_activation(error)),
-        Event::Lost(None) => node.telemetry.lost_unsaved_state(identity, &"the activation was stopped"),
+        Event::Lost(Some(error)) => node.telemetry.report_loss(Loss::UnsavedState, identity, &after_activation(error)),
+        Event::Lost(None) => node.telemetry.report_loss(Loss::UnsavedState, identity, &"the activation was stopped"),
     }
 }

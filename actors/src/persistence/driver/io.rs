@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use gristmill_core::departure::Activity;
 use gristmill_core::transaction::recovery;
 use gristmill_core::transaction::{Appended, CommitError, Due, Load, NewState, Rows, Scan, StateChange, Write};
 use gristmill_messages::ClusterIdentity;
@@ -63,7 +64,7 @@ impl Driver {
             let permit = tokio::select! {
                 biased;
                 permit = suspended.acquire_again() => permit,
-                () = this.cluster.instance().end_of_commits.cancelled() => None,
+                () = this.cluster.instance().departure.end_of(Activity::Commits) => None,
                 () = this.expedited() => None,
                 () = this.outage_blocks_memory() => None,
                 () = sleep(MAX_COMMIT_DELAY) => None,
@@ -177,7 +178,7 @@ impl Driver {
         let committed = {
             // Pinned, so that this future holds only one copy of it.
             let commit = pin!(self.commit(write));
-            self.cluster.instance().end_of_commits.run_until_cancelled(commit).await
+            self.cluster.instance().departure.during(Activity::Commits, commit).await
         };
         let withdrawn = || CommitError::Unknown(StorageError::Failed("this member has withdrawn".into()));
         let appended = committed.ok_or_else(withdrawn)??;
@@ -272,7 +273,7 @@ impl Driver {
         let began = Instant::now();
         let mut now = began;
         while node.lease.may_be_evicted(now) {
-            if node.fenced().is_some() || now - began >= LEASE_TIMEOUT {
+            if node.departure.fenced().is_some() || now - began >= LEASE_TIMEOUT {
                 return Err(StorageError::Failed("this member may have been evicted during the commit".into()));
             }
             sleep(LEASE_POLL_INTERVAL).await;

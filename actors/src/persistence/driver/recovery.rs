@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use gristmill_core::departure::Activity;
 use gristmill_core::transaction::recovery::{self, Durability, Effect, Event, Resolution, Stage};
 use gristmill_core::transaction::{Appended, CommitError, Snapshot, Verdict, Write};
 use gristmill_storage::{Sql, StorageError};
@@ -16,6 +17,7 @@ use crate::call::outcome::Outcome;
 use crate::call::storage_error::{after_activation, changed_nothing, outage};
 use crate::call::{EarlierCommits, GrainError, Reply, Running};
 use crate::runtime::timer::deadline_in;
+use crate::telemetry::losses::Loss;
 use crate::telemetry::warn_throttled;
 
 /// How long an activation that was stopped by force waits for a backend that is up. It exceeds the longest backoff.
@@ -156,7 +158,7 @@ impl Recovery<'_> {
             biased;
             _ = struct_grain.ended.wait() => return false,
             () = self.0.finish() => {}
-            _ = self.0.cluster.instance().end_of_commits.run_until_cancelled(timed_out) => {
+            _ = self.0.cluster.instance().departure.during(Activity::Commits, timed_out) => {
                 if let Some(flusher) = self.0.flusher() {
                     flusher.park();
                 }
@@ -176,7 +178,12 @@ impl Recovery<'_> {
         let mut inner = self.0.lock();
         let is_in_memory = inner.machine.durability() != Some(Durability::Stored) && !inner.machine.has_deleted();
         if std::mem::take(&mut inner.holds_memory) && is_in_memory && !inner.is_arriving {
-            self.0.cluster.instance().telemetry.metrics.lost_memory_states.add_one();
+            drop(inner);
+            self.0.cluster.instance().telemetry.report_loss(
+                Loss::MemoryState,
+                &self.0.grain,
+                &"its activation has ended",
+            );
         }
     }
 

@@ -1,8 +1,7 @@
 //! Opens a stream again after each transient failure. This happens in the task that pulls, so it does not depend on the
 //! reader being polled.
 
-use std::sync::atomic::Ordering;
-
+use gristmill_core::departure::Activity;
 use gristmill_core::stream::FollowerBackoff;
 use tokio::time::{Instant, timeout};
 
@@ -10,7 +9,6 @@ use super::puller::{Pulled, Puller, Reader, interrupted, result_of};
 use crate::call::Running;
 use crate::call::request_error::RequestError;
 use crate::node::Node;
-use crate::node::settings::OnEviction;
 use crate::request::GrainRef;
 use crate::request::message::Outgoing;
 use crate::runtime::environment::random;
@@ -64,7 +62,7 @@ impl Follower {
         loop {
             self.back_off().await;
             let node = self.grain.cluster.node();
-            match node.end_of_streams.run_until_cancelled(Puller::open(&self.grain, &*self.message)).await {
+            match node.departure.during(Activity::Streams, Puller::open(&self.grain, &*self.message)).await {
                 Some(Err(error)) if is_transient(&error) => {
                     let identity = &self.grain.identity;
                     let method = self.message.name();
@@ -125,6 +123,5 @@ fn is_transient(error: &RequestError) -> bool {
 
 /// Whether another instance follows this one, which has ended its streams.
 fn will_rejoin(node: &Node) -> bool {
-    let is_evicted = node.fenced().is_some() && node.config.on_eviction == OnEviction::Rejoin;
-    (is_evicted || node.is_restarting.load(Ordering::SeqCst)) && !node.telemetry.events.has_ended()
+    node.departure.will_rejoin() && !node.telemetry.events.has_ended()
 }

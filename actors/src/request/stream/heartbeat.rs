@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use gristmill_core::departure::Activity;
 use gristmill_core::stream::HEARTBEAT_INTERVAL;
 use gristmill_messages::{MemberId, Payload};
 use gristmill_transport::{Lane, Request};
@@ -17,9 +18,9 @@ use crate::runtime::timer::deadline_in;
 /// Sends heartbeats to a member until the result is dropped. All streams from that member share them.
 pub(super) fn start(node: &Arc<Node>, member: MemberId) -> Arc<SourceNode> {
     node.stream_sources.hold(member, || {
-        let end = node.end_of_streams.clone();
+        let owner = Arc::clone(node);
         let heartbeats = run(Arc::clone(node), member);
-        spawn_boxed_on(&node.runtime, async move { end.run_until_cancelled(heartbeats).await });
+        spawn_boxed_on(&node.runtime, async move { owner.departure.during(Activity::Streams, heartbeats).await });
     })
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::join;
+use gristmill_core::departure::Activity;
 use gristmill_core::stream::{Batch, End, Pull, RENEWAL_INTERVAL};
 use gristmill_messages::MemberId;
 use tokio::sync::mpsc;
@@ -68,7 +69,7 @@ impl Puller {
     /// Passes the whole stream to the reader.
     pub(super) async fn run(mut self, reader: Reader) {
         if let Some(last) = self.pull_until_last(&reader).await {
-            self.node.end_of_streams.run_until_cancelled(reader.send(last)).await;
+            self.node.departure.during(Activity::Streams, reader.send(last)).await;
         }
         drop(reader);
         self.close().await;
@@ -81,7 +82,7 @@ impl Puller {
             biased;
             last = self.pull_all(reader) => last?,
             () = reader.closed() => return None,
-            () = self.node.end_of_streams.cancelled() => return None,
+            () = self.node.departure.end_of(Activity::Streams) => return None,
         };
         self.is_open = !matches!(last, Err(RequestError::StreamInterrupted { .. }));
         Some(Box::new(last))
@@ -89,7 +90,7 @@ impl Puller {
 
     /// Ends the stream on the grain's member. If this fails, the stream expires.
     pub(super) async fn close(&self) {
-        if self.is_open && !self.node.end_of_streams.is_cancelled() {
+        if self.is_open && !self.node.departure.has_ended(Activity::Streams) {
             drop(self.call(CLOSE, 0).await);
         }
     }

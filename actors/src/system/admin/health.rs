@@ -92,7 +92,7 @@ pub(crate) fn warnings(node: &Node) -> Vec<String> {
     let mut warnings = node.storage_warnings.load().to_vec();
 
     let outage = node.witness_outage.load_full();
-    if let Some(withdrawal) = node.withdrawal.load_full() {
+    if let Some(withdrawal) = node.departure.withdrawal() {
         warnings.push(Unhealthy::Withdrawn(withdrawal.explanation()).to_string());
     } else if let Some(reason) = outage {
         warnings.push(format!("the witness is unavailable, so a failure would pause all members: {reason}"));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use gristmill_core::Member;
+use gristmill_core::departure::Fault;
 use gristmill_core::membership::links::{Host, LinkReport};
 use gristmill_messages::MemberId;
 use gristmill_messages::remote::SystemActor;
@@ -12,7 +13,7 @@ use prost::{Message, Name};
 use tokio::time::Instant;
 
 use crate::call::reserved::{DRAINED, RELAYS, is_marker};
-use crate::node::{Node, PeerRequest, Role, WithdrawalCause, refuse_unknown};
+use crate::node::{Node, PeerRequest, Role, refuse_unknown};
 use crate::runtime::sync::lock;
 
 #[derive(Clone, PartialEq, Message)]
@@ -54,7 +55,7 @@ pub(crate) fn answer_survey(node: &Node, request: PeerRequest) {
     request.answer(&LinksResponse { broken, is_steady, is_candidate });
 }
 
-pub(super) async fn withdraw_if_elected(node: &Node, deadline: Instant) {
+pub(super) async fn withdraw_if_elected(node: &Arc<Node>, deadline: Instant) {
     let topology = Arc::clone(node.view.load().topology());
     let is_needed = is_serving(node) && lock(&node.links).needs_survey();
     let mut hosts = Vec::new();
@@ -67,7 +68,7 @@ pub(super) async fn withdraw_if_elected(node: &Node, deadline: Instant) {
         let own = own_report(node).broken;
         let peers = hosts.iter().filter(|host| own.contains(&host.id) || host.report.broken.contains(&node.me.id));
         let peers: Vec<_> = peers.filter_map(|host| Some(topology.member(host.id)?.address.as_str())).collect();
-        node.withdraw(WithdrawalCause::BrokenLink, peers.join(", "));
+        node.withdraw(Fault::BrokenLink, peers.join(", "));
     }
 }
 
@@ -95,7 +96,7 @@ fn own_report(node: &Node) -> LinkReport {
 
 /// Whether this node hosts grains, and knows of no other fault or departure.
 fn is_serving(node: &Node) -> bool {
-    let stays = !node.is_stopping() && !node.is_withdrawn() && node.fenced().is_none();
+    let stays = node.departure.state().cause().is_none();
     let is_healthy = node.isolated().is_none() && node.witness_outage.load().is_none();
     node.role == Role::Member && node.hosts() && stays && is_healthy && node.view.load().topology().leaving().is_empty()
 }

@@ -146,7 +146,7 @@ impl MemberListState {
 
     fn answer_storage_access(&self, request: PeerRequest) {
         let has_access = lock(&self.node.storage_access).is_stable(self.node.clock.now());
-        let is_stable = has_access && self.membership.phase() == Phase::Up && !self.node.is_stopping();
+        let is_stable = has_access && self.membership.phase() == Phase::Up && !self.node.departure.has_begun();
         request.answer(&wire::StorageAccessResponse { is_stable });
     }
 
@@ -481,9 +481,6 @@ impl MemberListState {
     fn fence(&self, reason: FenceReason) {
         self.node.fence(reason.clone());
         self.node.telemetry.event(ClusterEvent::Fenced { member: self.node.me.id, reason });
-        if let Some(parts) = self.node.parts() {
-            (parts.fenced)();
-        }
     }
 }
 

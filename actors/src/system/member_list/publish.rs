@@ -65,7 +65,7 @@ async fn await_acks(node: Arc<Node>, hash: TopologyHash, answers: TopologyAcks) 
     let deadline = Instant::now() + APPLY_TIMEOUT;
     let report = |part, reason| {
         // During a shutdown or a withdrawal, parts are expected to stop.
-        if !node.is_stopping() && !node.is_withdrawn() {
+        if node.departure.state().cause().is_none() {
             node.telemetry.event(ClusterEvent::TopologyApplyFailed { hash, part, reason });
         }
     };

@@ -5,6 +5,7 @@ use std::time::Duration;
 use gristmill_core::placement::DeactivationReason;
 use gristmill_core::placement::activations::Input;
 use gristmill_core::placement::activations::internal::InternalInput;
+use gristmill_core::placement::deactivation::{Cause, Start};
 use gristmill_messages::ActivationId;
 use gristmill_messages::cluster::{ActivationRequest, DeactivationRequest, TopologyConfirmationRequest};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -85,13 +86,14 @@ impl Actor for PlacementActor {
             }
             PlacementMessage::Timer(epoch) => directory.step(node, Input::TimerFired(epoch)),
             PlacementMessage::Sweep => sweep(node, directory),
-            PlacementMessage::WindDown { grace, activations } => {
-                directory.step(node, InternalInput::WindDown { grace, activations });
+            PlacementMessage::WindDown(activations) => {
+                directory.step(node, InternalInput::WindDown { grace: remaining_grace(node), activations });
             }
-            PlacementMessage::ShutDown { grace, extension, reply } => {
-                directory.shut_down(node, grace, reply);
-                directory.step(node, InternalInput::ExtendShutdown(extension));
+            PlacementMessage::ShutDown(reply) => {
+                directory.shut_down(node, remaining_grace(node), reply);
+                set_deadlines(node, directory);
             }
+            PlacementMessage::DeadlinesChanged => set_deadlines(node, directory),
             PlacementMessage::Find(grain, reply) => _ = reply.send(directory.find(&grain)),
             PlacementMessage::LogTimeout(call) => log_timeout(node, *call),
             PlacementMessage::Count(reply) => drop(reply.send(directory.counts())),
@@ -132,6 +134,15 @@ impl PlacementState {
             }
         }
     }
+}
+
+fn remaining_grace(node: &Node) -> Duration {
+    node.departure.state().deadlines().end.since(node.clock.now())
+}
+
+fn set_deadlines(node: &Arc<Node>, directory: &Directory) {
+    let limit = node.departure.state().deadlines().abandon.since(node.clock.now());
+    directory.step(node, InternalInput::SetDeadlines { grace: remaining_grace(node), limit });
 }
 
 fn receive(node: &Arc<Node>, directory: &Directory, request: PeerRequest) {
@@ -187,7 +198,7 @@ fn sweep(node: &Arc<Node>, directory: &Arc<Directory>) {
             if let Some(handle) = node.activation_handle(activation)
                 && handle.sweep(node.config.timing.sweep)
             {
-                handle.retire();
+                handle.end(Cause::Idle, Start::Deferred);
                 directory.step(&node, Input::Deactivate(activation, DeactivationReason::Idle));
             }
         }

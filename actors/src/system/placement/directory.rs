@@ -11,6 +11,7 @@ use std::time::Duration;
 use fnv::FnvHashMap;
 use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEvent, InternalInput};
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
+use gristmill_core::placement::deactivation::{Cause, Phase, Start, Unsaved};
 use gristmill_core::placement::moves::{DropCause, FetchReply, SealedParcel};
 use gristmill_core::placement::{DeactivationReason, Location, Unresolved, wire};
 use gristmill_core::request::NotDeliveredReason;
@@ -38,6 +39,7 @@ use crate::runtime::sync::lock;
 use crate::runtime::tasks::{panic_message, spawn_boxed_on};
 use crate::runtime::timer::deadline_in;
 use crate::telemetry::event::ClusterEvent;
+use crate::telemetry::losses::Loss;
 use crate::telemetry::unhandled::ErrorSource;
 use crate::telemetry::warn_throttled;
 
@@ -69,7 +71,7 @@ struct DirectoryState {
     peers: FnvHashMap<RequestId, PeerRequest>,
     asked: ConfirmationRequests,
     drain_requests: Arc<Semaphore>,
-    shutdown: Option<oneshot::Sender<usize>>,
+    shutdown: Option<oneshot::Sender<()>>,
     announcements: mpsc::Sender<Announcement>,
 }
 
@@ -91,13 +93,9 @@ enum DeferredAction {
     Begin(Arc<dyn ActivationHandle>),
     /// Like `Begin`, for a grain to which no message may come: it has a parcel, or its callers wait here.
     Resume(Arc<dyn ActivationHandle>),
-    Drain(ActivationId, DeactivationReason),
-    /// With the reason of its drain.
-    Stop(ActivationId, Option<DeactivationReason>),
-    /// Like `Stop`, but the next activation may not wait for this one.
-    Abandon(ActivationId),
+    End(ActivationId, Cause),
     /// The grain could not be created.
-    End(Ended),
+    Fail(Ended),
     /// The grain has deactivated.
     Forget(ActivationId, Arc<ClusterIdentity>),
     /// This many activations were discarded.
@@ -228,28 +226,16 @@ impl Directory {
         for action in actions {
             match action {
                 DeferredAction::Begin(handle) | DeferredAction::Resume(handle) => handle.begin(),
-                DeferredAction::Drain(activation, reason) => {
-                    if reason == DeactivationReason::Discarded
+                DeferredAction::End(activation, cause) => {
+                    // A cause that prevents turns cannot wait for its batch.
+                    if cause.rule().phase >= Phase::LastTurn
                         && let Some(handle) = node.activation_handle(activation)
                     {
-                        handle.discard();
+                        handle.end(cause, Start::Deferred);
                     }
-                    drains.push((activation, reason));
+                    drains.push((activation, cause));
                 }
-                DeferredAction::Stop(activation, _) | DeferredAction::Abandon(activation) => {
-                    if let Some(handle) = node.activation_handle(activation) {
-                        if matches!(action, DeferredAction::Abandon(_)) {
-                            handle.abandon();
-                        }
-                        // Its drain may still wait in a batch, and only a grain that knows of its move packs a parcel.
-                        if let DeferredAction::Stop(_, Some(reason @ DeactivationReason::OwnershipMoved)) = action {
-                            handle.drain(reason);
-                        }
-                        handle.stop();
-                    }
-                    drains.push((activation, DeactivationReason::Unresponsive));
-                }
-                DeferredAction::End(ended) => self.ended(node, ended),
+                DeferredAction::Fail(ended) => self.ended(node, ended),
                 DeferredAction::Forget(activation, identity) => {
                     node.pids.remove(identity.stable_hash(), activation);
                     node.singletons.activation_ended(&identity);
@@ -284,8 +270,8 @@ impl Directory {
             had_slot = inner.activations.contains(activation);
             let mut actions = inner.step(node, input);
             actions.retain(|action| {
-                let DeferredAction::Drain(activation, reason) = action else { return true };
-                drains.push((*activation, *reason));
+                let DeferredAction::End(activation, cause) = action else { return true };
+                drains.push((*activation, *cause));
                 false
             });
             actions
@@ -299,8 +285,8 @@ impl Directory {
         had_slot
     }
 
-    /// Drains all grains. `reply` receives the number that had to be stopped forcibly.
-    pub(super) fn shut_down(&self, node: &Arc<Node>, grace: Duration, reply: oneshot::Sender<usize>) {
+    /// Drains all grains.
+    pub(super) fn shut_down(&self, node: &Arc<Node>, grace: Duration, reply: oneshot::Sender<()>) {
         if let Some(inner) = &mut *self.lock() {
             inner.shutdown = Some(reply);
         }
@@ -380,16 +366,14 @@ impl Activator for Directory {
         node.pids.remove(identity.stable_hash(), activation);
         let has_flush = parcel.has_flush;
         if !self.end(node, activation, InternalInput::Parked(activation, end, parcel)) {
-            let cause =
-                if node.is_draining.load(Ordering::SeqCst) { DropCause::GracePeriod } else { DropCause::Halted };
-            node.telemetry.lost_parcel(identity, has_flush, &cause);
+            node.telemetry.report_loss(Loss::of_parcel(has_flush), identity, &DropCause::Halted);
         }
     }
 
     fn deactivate(&self, node: &Arc<Node>, identity: &ClusterIdentity) {
         let Some(activation) = self.find(identity) else { return };
         if let Some(handle) = node.activation_handle(activation) {
-            handle.forgo_memory();
+            handle.end(Cause::StopRequested, Start::Deferred);
         }
         self.step(node, InternalInput::DeactivateOnRequest(activation));
     }
@@ -405,10 +389,10 @@ impl Activator for Directory {
         });
     }
 
-    fn halt(&self, node: &Arc<Node>) {
+    fn halt(&self, node: &Arc<Node>, cause: Cause) {
         // As in `discard`.
         let _runtime = enter_unless_current(&node.runtime);
-        self.step(node, Input::Halt);
+        self.step(node, InternalInput::Halt(cause));
     }
 
     fn close(&self) {
@@ -456,15 +440,21 @@ impl DirectoryState {
                 InternalEvent::Awaited { member, hash, activation } => {
                     self.request_drain(node, member, hash, activation)
                 }
-                InternalEvent::Expedited(activation, reason) => actions.push(DeferredAction::Drain(activation, reason)),
+                InternalEvent::Expedited(activation, reason) => {
+                    actions.push(DeferredAction::End(activation, Cause::of_drain(reason)))
+                }
                 InternalEvent::Fetch { holder, released } => spawn_fetch(node, holder, released),
                 InternalEvent::AnswerFetch(request, reply) => {
+                    node.telemetry.tally.count_moved(reply.as_ref().map_or(0, |reply| reply.released.len()));
                     if let Some(asker) = self.peers.remove(&request) {
                         actions.push(DeferredAction::AnswerFetch(Box::new((asker, reply))));
                     }
                 }
                 InternalEvent::ParcelDropped { identity, has_flush, cause } => {
-                    node.telemetry.lost_parcel(&identity, has_flush, &cause);
+                    if matches!(cause, DropCause::GracePeriod | DropCause::Halted) {
+                        node.telemetry.tally.count_cut_off(&identity);
+                    }
+                    node.telemetry.report_loss(Loss::of_parcel(has_flush), &identity, &cause);
                 }
             }
         }
@@ -489,16 +479,11 @@ impl DirectoryState {
                     peer.answer(&TopologyConfirmation::from(&confirmation));
                 }
             }
-            Effect::Drain(activation, reason) => return Some(DeferredAction::Drain(activation, reason)),
-            Effect::Stop(activation) if self.activations.is_ending() => {
-                return Some(DeferredAction::Abandon(activation));
-            }
+            Effect::Drain(activation, reason) => return Some(DeferredAction::End(activation, Cause::of_drain(reason))),
             Effect::Stop(activation) => {
-                if let Some(handle) = node.activation_handle(activation) {
-                    let identity = handle.identity();
-                    warn_throttled!(node, %identity, "a grain has exceeded its deactivation_timeout, and is stopped");
-                }
-                return Some(DeferredAction::Stop(activation, self.activations.drain_reason(activation)));
+                let cause = self.activations.stop_cause(activation);
+                report_forced_stop(node, node.activation_handle(activation)?.identity(), cause);
+                return Some(DeferredAction::End(activation, cause));
             }
             Effect::Announce(location, identity, reason) => {
                 self.announce(node, location, Arc::clone(&identity), reason);
@@ -589,9 +574,9 @@ impl DirectoryState {
             }
             Err(failure) => {
                 if let Some((identity, parcel)) = moved {
-                    node.telemetry.lost_parcel(&identity, parcel.has_flush, &failure);
+                    node.telemetry.report_loss(Loss::of_parcel(parcel.has_flush), &identity, &failure);
                 }
-                DeferredAction::End(Ended::NotActivated(activation, failure))
+                DeferredAction::Fail(Ended::NotActivated(activation, failure))
             }
         }
     }
@@ -637,9 +622,9 @@ impl DirectoryState {
             Event::Waiting { identities, members, after } => {
                 node.telemetry.event(ClusterEvent::HandoverPending { identities, members, after });
             }
-            Event::Drained(abandoned) => {
+            Event::Drained(_) => {
                 if let Some(reply) = self.shutdown.take() {
-                    let _ = reply.send(abandoned);
+                    let _ = reply.send(());
                 }
             }
         }
@@ -669,15 +654,24 @@ fn new_activations(node: &Node, kinds: &[Kind]) -> Activations {
     activations
 }
 
+fn report_forced_stop(node: &Node, identity: &ClusterIdentity, cause: Cause) {
+    match cause.rule().unsaved {
+        Unsaved::GivenUp => node.telemetry.tally.count_cut_off(identity),
+        Unsaved::Flushed => {
+            warn_throttled!(node, %identity, "a grain has exceeded its deactivation_timeout, and is stopped");
+        }
+    }
+}
+
 /// Drains the first batch at once, and any others in a task.
-fn drain_in_batches(node: &Arc<Node>, drains: Vec<(ActivationId, DeactivationReason)>) {
+fn drain_in_batches(node: &Arc<Node>, drains: Vec<(ActivationId, Cause)>) {
     let runtime = &node.runtime;
     let node = Arc::clone(node);
     let mut drains = drains.into_iter();
     let mut drain_some = move || {
-        for (activation, reason) in drains.by_ref().take(DRAIN_BATCH) {
+        for (activation, cause) in drains.by_ref().take(DRAIN_BATCH) {
             if let Some(handle) = node.activation_handle(activation) {
-                handle.drain(reason);
+                handle.end(cause, Start::Now);
             }
         }
         drains.len() > 0

@@ -5,6 +5,7 @@
 use std::sync::atomic::Ordering;
 
 use gristmill_core::Member;
+use gristmill_core::departure::Stage;
 use gristmill_messages::remote::SystemActor;
 use gristmill_transport::Lane;
 use tokio::time::Instant;
@@ -40,10 +41,11 @@ pub(crate) async fn ask_shutdown_status(node: &Node, member: &Member, deadline: 
 }
 
 pub(super) fn answer_shutdown_status(node: &Node, query: PeerRequest) {
-    let is_shutting_down = node.is_stopping();
+    let is_shutting_down = node.departure.has_begun();
     if is_shutting_down {
         node.wind_down.add_stopping_peer(query.from);
     }
-    let is_settled = node.wind_down.is_settled.load(Ordering::SeqCst);
+    let is_settled =
+        node.wind_down.is_settled.load(Ordering::SeqCst) || node.departure.state().stage() >= Stage::AwaitingCalls;
     query.answer(&DrainResponse { is_shutting_down, is_settled, ..DrainResponse::default() });
 }

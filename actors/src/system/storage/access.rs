@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use gristmill_core::Member;
+use gristmill_core::departure::Fault;
 use gristmill_core::membership::witness::{AccessCheck, record};
 use gristmill_messages::membership::{StorageAccessRequest, StorageAccessResponse};
 use gristmill_messages::remote::SystemActor;
@@ -19,8 +20,8 @@ use gristmill_transport::Lane;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::call::reserved::is_marker;
+use crate::node::Node;
 use crate::node::store::Store;
-use crate::node::{Node, WithdrawalCause};
 use crate::runtime::sync::lock;
 use crate::runtime::timer::deadline_in;
 
@@ -31,7 +32,7 @@ pub(super) async fn watch_access(node: Arc<Node>, storage: Store) {
         if let Err(reason) = checks.next(roster_access(&node, &storage)).await
             && should_withdraw(&node).await
         {
-            node.withdraw(WithdrawalCause::Storage, reason);
+            node.withdraw(Fault::Storage, reason);
             return;
         }
     }
@@ -103,7 +104,10 @@ async fn read(storage: &Store, limit: Duration) -> Result<(), String> {
 
 async fn should_withdraw(node: &Node) -> bool {
     let access = lock(&node.storage_access).clone();
-    if !access.is_lost(node.clock.now()) || !node.is_witness_in_charge.load(Ordering::SeqCst) || node.is_stopping() {
+    if !access.is_lost(node.clock.now())
+        || !node.is_witness_in_charge.load(Ordering::SeqCst)
+        || node.departure.has_begun()
+    {
         return false;
     }
     let kinds: Vec<_> = node.me.kinds.iter().filter(|kind| !is_marker(kind.as_str())).cloned().collect();

@@ -120,7 +120,8 @@ impl Actor for StorageActor {
     async fn post_stop(&self, _: ActorRef<StorageMessage>, state: &mut StorageState) -> Result<(), ActorProcessingErr> {
         tokio::join!(state.hosting_tasks.shutdown(), state.tasks.shutdown());
         // The witness stops a replaced member before its ownership has noticed the other cluster.
-        if state.node.config.witness && matches!(state.node.fenced(), Some(FenceReason::DeclaredDead { .. })) {
+        if state.node.config.witness && matches!(state.node.departure.fenced(), Some(FenceReason::DeclaredDead { .. }))
+        {
             let storage = state.node.control_store(&state.storage);
             let reported = timeout(STORAGE_TIMEOUT, owners::report_replacement(&state.node, &storage)).await;
             if !matches!(reported, Ok(Ok(()))) {
@@ -142,7 +143,4 @@ async fn hold_ownership(node: Arc<Node>, storage: ControlStore, report: oneshot:
 
     let others = ownership.renew().await;
     node.halt_for_storage_conflict(others);
-    if let Some(parts) = node.parts() {
-        (parts.fenced)();
-    }
 }

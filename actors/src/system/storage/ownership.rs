@@ -110,7 +110,7 @@ impl OwnershipDriver {
         let environment = Environment {
             now: node.clock.at(now),
             topology: &topology,
-            may_be_dead: node.fenced().is_some() || node.lease.may_be_evicted(now),
+            may_be_dead: node.departure.fenced().is_some() || node.lease.may_be_evicted(now),
             is_isolated: node.isolated().is_some(),
             has_witness: node.is_witness_in_charge.load(Ordering::Acquire),
         };

@@ -128,7 +128,7 @@ impl Actor for ReminderActor {
                     finished?;
                 }
                 // Calls in flight continue while this member drains its grains.
-                if state.cluster.node().is_stopping() {
+                if state.cluster.node().departure.has_begun() {
                     return Ok(());
                 }
                 let waiting = state.cluster.instance().admission.backlog_of(Work::NO_KIND);
@@ -156,7 +156,7 @@ impl Actor for ReminderActor {
             ReminderMessage::Finish => {
                 state.finishing.cancel();
                 // A member that withdraws would only wait for the backend.
-                state.is_graceful = !state.cluster.instance().has_lost_storage();
+                state.is_graceful = !state.cluster.instance().departure.has_lost_storage();
                 return Ok(());
             }
         }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gristmill_core::Member;
+use gristmill_core::departure::Activity;
 use gristmill_core::topic::handover::{StatePart, TakeState};
 use gristmill_messages::cluster::{UnsubscribeRequest, UnsubscribeResponse};
 use gristmill_messages::remote::SystemActor;
@@ -52,7 +53,7 @@ pub(super) fn leave(context: &GrainContext, state: &impl Message, undelivered: u
         // Every version knows this request, and no node has this id.
         let no_op = UnsubscribeRequest { subscriber: Some(stream_subscriber(MemberId::new(0))) };
         let activated = topic.request::<_, UnsubscribeResponse>(no_op);
-        if let Some(Err(error)) = node.end_of_streams.run_until_cancelled(activated).await {
+        if let Some(Err(error)) = node.departure.during(Activity::Streams, activated).await {
             logging::debug!(topic = %topic.identity(), %error, "failed to hand over a topic");
         }
         let topic = &topic.identity().identity;

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use gristmill::report::internal::{
-    AdmissionQueue, BETWEEN_STEPS, BrokenLink, CountedCalls, Diagnostics, Group, HotGrain, Increase, MethodCalls,
-    OperationsReport, RunningCall, Status, TopicBacklog, Withdrawal, event_text,
+    AdmissionQueue, BETWEEN_STEPS, BrokenLink, CountedCalls, Diagnostics, Group, HotGrain, Increase, LossMetric,
+    LossProblem, MethodCalls, OperationsReport, RunningCall, Status, TopicBacklog, Withdrawal, event_text,
 };
 use gristmill::report::{CallCounts, Failure, NodeReport, Note, Outcome, ReportError, Sighting};
 use gristmill::{ClusterIdentity, Member, Topology, TopologyVersion, Unhealthy};
@@ -430,6 +430,14 @@ fn each_documented_condition_is_reported_at_its_threshold() {
         row[0].trim_matches(['|', ' ', '`']).to_owned()
     });
     assert_eq!(documented.collect::<BTreeSet<_>>(), cases.0);
+
+    for metric in LossMetric::ALL {
+        let name = format!("gristmill_{}_total", metric.name());
+        assert!(manual.contains(&name), "{name}");
+        let Some(LossProblem { condition, alert, .. }) = metric.problem() else { continue };
+        assert!(manual.contains(&format!("| `{condition}` | `warn` | `{alert}` |")), "{condition}");
+        assert!(alerts.contains(&format!("alert: {alert}\n        expr: increase({name}[")), "{alert}");
+    }
 }
 
 #[test]

@@ -14,6 +14,7 @@ use super::pacing::DrainQueue;
 use super::table::{Slot, SlotState};
 use super::{Activations, DirectoryPhase, Effect, answer, not_owned};
 use crate::member::KindName;
+use crate::placement::deactivation::Cause;
 use crate::placement::moves::DropCause;
 use crate::placement::{DeactivationReason, Unresolved};
 use crate::time::Timestamp;
@@ -169,11 +170,11 @@ impl Activations {
         earlier.is_none()
     }
 
-    pub(super) fn halt(&mut self, out: &mut ActivationsOut) {
+    pub(super) fn halt(&mut self, cause: Cause, out: &mut ActivationsOut) {
         if matches!(self.phase, DirectoryPhase::Idle | DirectoryPhase::Serving) {
             self.phase = DirectoryPhase::Halted;
         }
-        self.is_halted = true;
+        self.halted_by.get_or_insert(cause);
         self.drop_parcels(DropCause::Halted, out);
         self.pacing.halt();
         self.local.end_postponement();

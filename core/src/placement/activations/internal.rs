@@ -12,6 +12,7 @@ use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, TopologyVersio
 use super::{Effect, Event, Input};
 use crate::member::KindName;
 use crate::outbox::{Outbox, RequestId};
+use crate::placement::deactivation::Cause;
 use crate::placement::moves::{DropCause, FetchQuery, FetchReply, SealedParcel};
 use crate::placement::{DeactivationReason, Unresolved};
 
@@ -39,8 +40,13 @@ pub enum InternalInput {
         /// The activations to drain.
         activations: Vec<ActivationId>,
     },
-    /// Postpones the end of a shutdown, at which grains and parcels are abandoned. Its drains keep their pace.
-    ExtendShutdown(Duration),
+    /// Replaces the times of a shutdown or a wind-down that has begun.
+    SetDeadlines {
+        /// What is left of the grace period. It can only make the drains faster.
+        grace: Duration,
+        /// The time after which a shutdown abandons the grains and parcels.
+        limit: Duration,
+    },
     /// A caller or an operator deactivates a grain, which may be hung. It gets at most the default drain timeout, also
     /// if it is already draining.
     DeactivateOnRequest(ActivationId),
@@ -58,6 +64,8 @@ pub enum InternalInput {
     },
     /// Like [`Input::Ended`] or [`Input::ActivationFailed`], for an activation that leaves a parcel.
     Parked(ActivationId, Result<DeactivationReason, Unresolved>, SealedParcel),
+    /// Like [`Input::Halt`]. The grains are stopped with the cause of the first halt.
+    Halt(Cause),
     /// The node has started, and can activate grains. A start that fails before this takes no parcel with it.
     StartFetching,
     /// A member asks for its parcels. The answer is an [`InternalEvent::AnswerFetch`].

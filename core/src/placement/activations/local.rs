@@ -6,6 +6,7 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use crate::grace::last_drains;
 use crate::member::KindName;
 use crate::time::Timestamp;
 
@@ -35,11 +36,15 @@ impl LocalKinds {
         self.slots -= usize::from(self.contains(kind));
     }
 
-    /// Begins a shutdown. The local grains have the last quarter of the grace period even if another grain hangs.
+    /// Begins a shutdown.
     pub(super) fn postpone_drain(&mut self, now: Timestamp, grace: Duration) {
         if !self.kinds.is_empty() {
-            self.drain_at = Some(now + (grace - grace / 4));
+            self.drain_at = Some(last_drains(now, grace));
         }
+    }
+
+    pub(super) fn shorten_postponement(&mut self, now: Timestamp, grace: Duration) {
+        self.drain_at = self.drain_at.map(|at| at.min(last_drains(now, grace)));
     }
 
     /// Whether the grains of this kind still serve, although the node shuts down.

@@ -14,6 +14,7 @@ use core::time::Duration;
 
 use gristmill_messages::ActivationId;
 
+use crate::grace::{last_drains, rate_interval};
 use crate::member::KindName;
 use crate::time::Timestamp;
 
@@ -25,9 +26,6 @@ pub(super) const QUEUED_PER_EXTRA_DRAIN: usize = 256;
 
 /// Up to this many drains are not taken to delay each other, so their timeouts are exact.
 pub(super) const UNCONTENDED_DRAINS: usize = 8;
-
-/// The longest interval over which a shutdown measures the rate of the drains.
-const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Pacing {
@@ -74,12 +72,17 @@ impl Pacing {
         self.kinds.get_mut(kind)
     }
 
-    /// The last quarter of the grace period is left for the grains that end later.
     pub(super) fn begin_shutdown(&mut self, now: Timestamp, grace: Duration) {
-        let interval = MAX_CHECK_INTERVAL.min(grace / 16);
-        self.shutdown = Some(RateCheck { at: now + interval, interval, target: now + (grace - grace / 4) });
+        let interval = rate_interval(grace);
+        self.shutdown = Some(RateCheck { at: now + interval, interval, target: last_drains(now, grace) });
         for queue in self.kinds.values_mut() {
             queue.ended_since_check = 0;
+        }
+    }
+
+    pub(super) fn shorten_shutdown(&mut self, now: Timestamp, grace: Duration) {
+        if self.shutdown.as_ref().is_some_and(|check| last_drains(now, grace) < check.target) {
+            self.begin_shutdown(now, grace);
         }
     }
 

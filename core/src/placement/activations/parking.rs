@@ -45,7 +45,7 @@ impl Activations {
         self.table.insert(slot.hash, activation, Arc::clone(&slot.identity), epoch, SlotState::Parked { reason });
         self.parcels.insert(activation, parcel);
 
-        if self.is_halted {
+        if self.halted_by.is_some() {
             self.drop_parcel(activation, DropCause::Halted, out);
         } else if slot.state.drain_reason() == Some(DeactivationReason::Discarded) {
             self.discard_parcel(activation, out);

@@ -2,10 +2,10 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use gristmill_core::placement::DeactivationReason;
+use gristmill_core::placement::deactivation::{Cause, Ending, Memory, Phase, Start, Unsaved};
 use gristmill_core::placement::memory::{MemoryUse, Reclaim};
 use gristmill_core::request::NotDeliveredReason;
 use gristmill_core::transaction::IdempotencyKey;
@@ -39,7 +39,6 @@ pub(super) struct StructHandle {
     activation: Arc<Activation>,
     jobs: Option<Arc<JobHost>>,
     max_reads: usize,
-    is_draining: AtomicBool,
 }
 
 /// Creates the driver of a struct grain's activation.
@@ -88,13 +87,7 @@ impl StructHandle {
             }
         };
         let max_reads = settings.mailbox;
-        Arc::new(Self {
-            cell: Cell::new(settings, context, Arc::new(make)),
-            activation,
-            jobs,
-            max_reads,
-            is_draining: AtomicBool::new(false),
-        })
+        Arc::new(Self { cell: Cell::new(settings, context, Arc::new(make)), activation, jobs, max_reads })
     }
 
     /// Returns the method of a message, if it is a read or a stream whose caller waits. No reserved message is one.
@@ -150,6 +143,25 @@ impl StructHandle {
         Ok(())
     }
 
+    fn give_up_unsaved_state(&self) {
+        self.activation.abandon_move();
+        let driver = &self.activation.driver;
+        if driver.saves_at_end() || driver.is_movable() || driver.recovery().has_part() {
+            driver.end_reads(Driver::stopping());
+        }
+    }
+
+    fn begin_last_commits(&self) {
+        let driver = &self.activation.driver;
+        // The running turn may hang until the activation is stopped.
+        if let Some(flusher) = driver.flusher() {
+            flusher.drain();
+        }
+        if !driver.saves_at_end() || driver.is_movable() || driver.is_discarded() {
+            driver.recovery().leave();
+        }
+    }
+
     fn has_running_job(&self) -> bool {
         if self.jobs.is_none() {
             return false;
@@ -160,7 +172,7 @@ impl StructHandle {
 
     fn read(&self, envelope: Envelope, method: &'static Method, limit: usize) -> Result<(), Refused> {
         // The next activation waits for the running change, which may be slow or may itself wait for this read.
-        if self.is_draining.load(Ordering::Acquire) && self.activation.driver.turn(|_| ()).is_none() {
+        if self.cell.has_reached(Phase::Draining) && self.activation.driver.turn(|_| ()).is_none() {
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         }
         if !self.activation.view.initialized() {
@@ -199,56 +211,38 @@ impl ActivationHandle for StructHandle {
         }
     }
 
-    fn drain(&self, reason: DeactivationReason) {
-        self.is_draining.store(true, Ordering::Release);
+    fn end(&self, cause: Cause, start: Start) {
+        let rule = cause.rule();
         let driver = &self.activation.driver;
-        // The running turn may hang until the activation is stopped.
-        if let Some(flusher) = driver.flusher() {
-            flusher.drain();
+        match (rule.unsaved, rule.memory) {
+            (Unsaved::GivenUp, _) => self.give_up_unsaved_state(),
+            (Unsaved::Flushed, Memory::Lost(_)) => driver.discard(),
+            (Unsaved::Flushed, Memory::Moves | Memory::Dropped | Memory::Reset) => {}
         }
-        if !driver.saves_at_end() || driver.is_movable() || reason == DeactivationReason::Discarded {
-            driver.recovery().leave();
+        if start == Start::Now {
+            self.begin_last_commits();
         }
-        self.cell.drain(reason);
+
+        let stops = rule.phase == Phase::Stopped && !self.cell.has_reached(Phase::Stopped);
+        self.cell.end(cause, start);
+        // A cold cell has no task that would end the reads.
+        if (stops || rule.unsaved == Unsaved::GivenUp) && !driver.recovery().has_last_commit() {
+            driver.end_reads(Driver::stopping());
+        }
     }
 
-    fn stop(&self) {
-        self.cell.stop();
-        // A cold cell has no task that would end the reads.
-        if !self.activation.driver.recovery().has_last_commit() {
-            self.activation.driver.end_reads(Driver::stopping());
-        }
+    fn ending(&self) -> Ending {
+        self.cell.ending()
     }
 
     fn pack(&self) {
         self.activation.pack();
     }
 
-    fn abandon(&self) {
-        self.activation.abandon_move();
-        let driver = &self.activation.driver;
-        if driver.saves_at_end() || driver.is_movable() || driver.recovery().has_part() {
-            driver.end_reads(Driver::stopping());
-        }
-    }
-
-    fn preempt(&self) -> bool {
+    fn needs_reserve(&self) -> bool {
         let has_part = self.activation.driver.recovery().has_part();
         let needs_time = self.activation.definition.has_write_behind || self.activation.moves_memory() || has_part;
-        let is_preempted = needs_time && !self.activation.driver.is_closed();
-        if is_preempted {
-            self.cell.stop();
-        }
-        is_preempted
-    }
-
-    fn forgo_memory(&self) {
-        self.cell.forgo_memory();
-    }
-
-    fn discard(&self) {
-        self.activation.driver.discard();
-        self.cell.discard();
+        needs_time && !self.activation.driver.is_closed()
     }
 
     fn sweep(&self, interval: Duration) -> bool {
@@ -259,10 +253,6 @@ impl ActivationHandle for StructHandle {
             self.cell.reset_idle_time();
         }
         self.cell.sweep(interval)
-    }
-
-    fn retire(&self) {
-        self.cell.retire();
     }
 
     fn needs_timers(&self) -> bool {
@@ -282,7 +272,7 @@ impl ActivationHandle for StructHandle {
             Some(jobs) if jobs.is_reclaiming() => Reclaim::Storing,
             Some(jobs) if self.has_running_job() => {
                 // A wake-up would wait behind a turn, or activate the grain again.
-                let is_ending = self.is_draining.load(Ordering::Acquire) || self.activation.driver.has_deleted();
+                let is_ending = self.cell.has_reached(Phase::Draining) || self.activation.driver.has_deleted();
                 if is_ending || self.cell.status().is_busy { Reclaim::Refused } else { jobs.reclaim() }
             }
             _ => self.cell.reclaim(),

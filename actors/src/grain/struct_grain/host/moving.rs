@@ -18,6 +18,7 @@ use crate::grain::struct_grain::shared::definition::{Method, Shape};
 use crate::grain::struct_grain::shared::losses;
 use crate::grain::struct_grain::shared::state::Current;
 use crate::grain::typed_timer::MovedTimer;
+use crate::telemetry::losses::Loss;
 
 impl Activation {
     /// Whether the activation is ending, and its memory belongs to the next one.
@@ -48,7 +49,10 @@ impl Activation {
     /// Called when the member gives up the activation, which may be too late for [`pack`](Self::pack).
     pub(super) fn abandon_move(&self) {
         if self.moves_memory() && self.view.initialized() && self.driver.recovery().take_memory() {
-            self.context.report_lost_move(&"its member has stopped before the grain's last turn or commit had ended");
+            self.context.report_loss(
+                Loss::MovedState,
+                &"its member has stopped before the grain's last turn or commit had ended",
+            );
         }
     }
 

@@ -4,13 +4,14 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_core::departure::Activity;
 use gristmill_core::transaction::job::Message;
 use tokio::time::sleep;
 
 use super::runner::send;
 use crate::grain::struct_grain::shared::run::Run;
 use crate::node::context::ClusterContext;
-use crate::node::{JobPhase, Permit, Recall};
+use crate::node::{Permit, Recall};
 use crate::runtime::clock::{milliseconds, wall_clock};
 
 /// How often an attempt with a permit checks whether it still uses it.
@@ -82,14 +83,13 @@ impl Run {
 
 /// Wakes the grains of postponed jobs for as long as the node runs jobs.
 pub(super) async fn recall_jobs(cluster: ClusterContext, recall: Recall) {
-    let mut phases = cluster.instance().jobs.phase.subscribe();
     let wake_up = |grain| {
         let grain = cluster.grain(grain).idempotent();
         async move { send(&grain, &Message::default()).await.is_ok() }
     };
     tokio::select! {
         biased;
-        _ = phases.wait_for(|phase| *phase != JobPhase::Running) => {}
+        () = cluster.instance().departure.end_of(Activity::Serving) => {}
         () = recall.run(wake_up) => {}
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use gristmill_core::departure::Activity;
 use gristmill_core::transaction::Snapshot;
 use gristmill_core::transaction::job::{
     HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Heartbeat, JobId, Jobs, Message, Planner, Request, Runner, Runners,
@@ -26,7 +27,6 @@ use crate::grain::settings::KindSettings;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::run::Run;
 use crate::grain::struct_grain::shared::state::Current;
-use crate::node::JobPhase;
 use crate::persistence::Watched;
 use crate::request::GrainRef;
 use crate::runtime::clock::wall_clock;
@@ -99,13 +99,13 @@ impl JobHost {
         }
 
         let context = &self.activation.context;
-        let counted = context.cluster.instance().jobs.running.enter(context.identity.kind.clone(), usize::MAX);
+        let counted = context.cluster.instance().job_supervisors.enter(context.identity.kind.clone(), usize::MAX);
         let host = Arc::clone(self);
         context.cluster.instance().runtime.spawn(async move {
             let mut supervisor = Supervisor::new(Arc::clone(&host));
             tokio::select! {
                 biased;
-                () = host.phase(JobPhase::Stopped) => {}
+                () = host.end_of(Activity::Jobs) => {}
                 () = supervisor.run() => {}
             }
             lock(&host.runs).clear();
@@ -116,7 +116,7 @@ impl JobHost {
 
     /// Whether the node lets jobs begin.
     pub(super) fn may_run(&self) -> bool {
-        *self.activation.context.cluster.instance().jobs.phase.borrow() == JobPhase::Running
+        !self.activation.context.cluster.instance().departure.has_begun()
     }
 
     /// Keeps a grain that has no other host active while steps finish on its previous member.
@@ -147,10 +147,8 @@ impl JobHost {
         Current::of(Some(snapshot)).ok()?.jobs.as_deref()
     }
 
-    async fn phase(&self, reached: JobPhase) {
-        let mut phases = self.activation.context.cluster.instance().jobs.phase.subscribe();
-        // The node has the sender.
-        drop(phases.wait_for(|phase| *phase >= reached).await);
+    async fn end_of(&self, activity: Activity) {
+        self.activation.context.cluster.instance().departure.end_of(activity).await;
     }
 }
 
@@ -176,14 +174,14 @@ impl Supervisor {
         }
         tokio::select! {
             biased;
-            () = host.phase(JobPhase::Finishing) => {}
+            () = host.end_of(Activity::Serving) => {}
             () = host.activation.driver.reads_ended() => {}
             () = self.supervise() => {}
         }
         self.hand_over().await;
         tokio::select! {
             biased;
-            () = host.phase(JobPhase::Aborting) => {}
+            () = host.end_of(Activity::Steps) => {}
             () = host.await_other_runners() => {}
         }
     }
@@ -273,7 +271,7 @@ impl Supervisor {
                     self.forget(ended);
                     next = Instant::now();
                 }
-                () = host.phase(JobPhase::Aborting), if !self.handles.is_empty() => {
+                () = host.end_of(Activity::Steps), if !self.handles.is_empty() => {
                     self.abort_all().await;
                     next = Instant::now();
                 }

@@ -1,5 +1,6 @@
 //! The commit of an atomic call, which its last grain sends.
 
+use gristmill_core::departure::Activity;
 use gristmill_core::transaction::atomic::CommitOrder;
 use gristmill_core::transaction::{CommitError, Write};
 use gristmill_storage::internal::Caller as StorageCaller;
@@ -41,7 +42,7 @@ pub(super) async fn commit_all(
 /// The caller retries the whole call, so the commit does not keep all its grains waiting for the end of an outage.
 async fn send(driver: &Driver, commits: &[Commit], deadline: Instant) -> Result<(), StorageError> {
     let storage = driver.storage.on_behalf_of(StorageCaller { deadline: Some(deadline), ..StorageCaller::default() });
-    let committed = driver.cluster.instance().end_of_commits.run_until_cancelled(storage.commit_all(commits)).await;
+    let committed = driver.cluster.instance().departure.during(Activity::Commits, storage.commit_all(commits)).await;
     committed.unwrap_or_else(|| Err(StorageError::Failed("this member has withdrawn".into())))
 }
 

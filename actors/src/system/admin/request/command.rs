@@ -1,12 +1,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_core::departure::Cause;
 use gristmill_core::topology::Topology;
 use gristmill_core::{KindName, Member};
 use gristmill_messages::ClusterIdentity;
 
 use crate::call::reserved::{TOPIC_KIND, is_reserved};
-use crate::node::{Change, Node, Role};
+use crate::node::{Node, Role};
 use crate::telemetry::event::{ClusterEvent, Operation};
 use crate::telemetry::statistics::truncated;
 
@@ -44,7 +45,7 @@ impl OperatorCommand {
     /// Starts the command, or refuses it.
     pub(super) fn execute(self, node: &Arc<Node>) -> Result<(), CommandRefusal> {
         let parts = node.parts().ok_or_else(CommandRefusal::default)?;
-        if node.role != Role::Member || node.is_stopping() {
+        if node.role != Role::Member || node.departure.has_begun() {
             return Err(CommandRefusal::default());
         }
 
@@ -61,7 +62,7 @@ impl OperatorCommand {
                     may_drain(node.view.load().topology(), &node.me)?;
                 }
                 record(if hosts { Operation::Host } else { Operation::Drain });
-                (parts.change)(Change { hosts, grace: Duration::from_millis(self.grace) });
+                node.depart(Cause::Command { hosts, grace: Duration::from_millis(self.grace) });
             }
         }
         Ok(())

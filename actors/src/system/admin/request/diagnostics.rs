@@ -10,6 +10,7 @@ use crate::runtime::clock::milliseconds;
 use crate::runtime::sync::lock;
 use crate::telemetry::CountedCalls;
 use crate::telemetry::incidents::Increase;
+use crate::telemetry::losses::LossMetric;
 use crate::telemetry::statistics::{
     AdmissionReport, BrokenLink, Failure, HotGrain, LiveCounts, MemoryReport, MethodCalls, RunningCall, SlowCall,
     StorageReport, Withdrawal,
@@ -112,6 +113,19 @@ impl Diagnostics {
         count as f64 * 1e3 / self.window.max(1_000) as f64
     }
 
+    /// The recent increase of a metric that has a problem.
+    #[must_use]
+    pub const fn increase(&self, metric: LossMetric) -> Option<Increase> {
+        match metric {
+            LossMetric::UnsavedStates => self.lost_unsaved_states,
+            LossMetric::MovedStates => self.lost_moved_states,
+            LossMetric::MemoryStates => None,
+            LossMetric::Deactivations => self.failed_deactivations,
+            LossMetric::Messages => self.lost_messages,
+            LossMetric::TopicMessages => self.missed_topic_messages,
+        }
+    }
+
     pub(super) fn of(node: &Node) -> Self {
         let telemetry = &node.telemetry;
         let statistics = &node.telemetry.statistics;
@@ -129,8 +143,8 @@ impl Diagnostics {
             needs_majority: node.config.downing != Downing::Off,
             topology_since,
             failing_since: statistics.failures.failing_since(),
-            withdrawal: node.withdrawal.load().as_deref().cloned(),
-            lacks_witness: node.witness_outage.load().is_some() && !node.is_withdrawn(),
+            withdrawal: node.departure.withdrawal().as_deref().cloned(),
+            lacks_witness: node.witness_outage.load().is_some() && !node.departure.is_withdrawn(),
             diverged_jobs: statistics.diverged_jobs.recent(),
             unsaved_since: telemetry.metrics.unsaved_state_age.oldest(),
             unhandled_errors: statistics.unhandled.recent(),

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use gristmill_core::MemberStatus;
+use gristmill_core::departure::Next;
 use gristmill_core::membership::{Evidence, SuspicionOutcome};
 use gristmill_messages::MemberId;
 use prost::Message;
@@ -183,7 +184,7 @@ pub(crate) async fn report(node: &Arc<Node>, wanted: Wanted) -> NodeReport {
         at,
         since: at.saturating_sub(milliseconds(node.clock.now().since_origin())),
         version: node.config.version.clone(),
-        is_returning: node.is_restarting.load(Ordering::SeqCst) && !node.is_withdrawn(),
+        is_returning: node.departure.state().next() == Some(Next::Rejoin) && node.departure.fenced().is_none(),
         is_drained: !node.hosts(),
         isolated: node.isolated().as_deref().cloned(),
         warnings: warnings(node),

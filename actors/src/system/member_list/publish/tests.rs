@@ -1,5 +1,6 @@
 use std::num::NonZeroU64;
 
+use gristmill_core::departure::Cause;
 use gristmill_core::gossip::{SetRefusal, TOPOLOGY};
 use gristmill_core::topology::Topology;
 use gristmill_core::{Member, Timestamp};
@@ -176,7 +177,7 @@ async fn stopped_part_is_reported_unless_the_node_is_stopping() {
     fixture.pid_cache.stop_and_wait(None, None).await.unwrap();
     let hash = fixture.publish(1, 1);
     assert_eq!(fixture.failures().await, [failed(hash, TopologyPart::PidCache, TopologyApplyError::Ended)]);
-    fixture.node.set_stopping();
+    fixture.node.depart(Cause::ImmediateShutdown);
     fixture.publish(2, 2);
     assert_eq!(fixture.failures().await, []);
 }

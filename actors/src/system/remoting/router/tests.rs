@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use gristmill_core::placement::Rendezvous;
+use gristmill_core::placement::deactivation::{Cause, Start};
 use gristmill_core::topology::Topology;
 use gristmill_messages::remote::{Lane, not_delivered};
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyVersion};
@@ -71,7 +72,7 @@ async fn user_code_does_not_run_under_a_lock() {
     };
     router.request(&peer, request);
     assert!(IS_UNLOCKED.load(Ordering::SeqCst));
-    handle.stop();
+    handle.end(Cause::DrainTimeout, Start::Deferred);
 }
 
 // proves VA-1.4

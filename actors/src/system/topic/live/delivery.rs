@@ -1,6 +1,7 @@
 //! Carries out a delivery of a live topic. It outlives the activation, so that a move neither waits for a subscriber
 //! nor loses its answers.
 
+use gristmill_core::departure::Activity;
 use gristmill_core::topic::live::{Delivery, Loss};
 use gristmill_core::topic::log::Outcome;
 use gristmill_messages::logging;
@@ -19,7 +20,7 @@ use crate::telemetry::warn_throttled;
 pub(super) fn spawn(cluster: ClusterContext, topic: String, delivery: Delivery) {
     let work = cluster.instance().topics.work.begin(TopicWork::Delivery);
     tokio::spawn(async move {
-        cluster.instance().end_of_streams.run_until_cancelled(deliver(&cluster, &topic, &delivery)).await;
+        cluster.instance().departure.during(Activity::Streams, deliver(&cluster, &topic, &delivery)).await;
         drop(work);
     });
 }
@@ -34,7 +35,7 @@ pub(super) fn log_losses(node: &Node, topic: &str, losses: Vec<Loss>) {
 async fn deliver(cluster: &ClusterContext, topic: &str, delivery: &Delivery) {
     let began = Instant::now();
     let sent = InternalCaller::Topic.scope(send(cluster, topic, delivery));
-    let outcomes = cluster.instance().topics.aborting.run_until_cancelled(sent).await;
+    let outcomes = cluster.instance().departure.during(Activity::Deliveries, sent).await;
     let aborted = || vec![Outcome::Unanswered("the member of the topic has shut down".into()); delivery.messages.len()];
     let outcomes = outcomes.unwrap_or_else(aborted);
 

@@ -4,10 +4,10 @@
 //! between reads, until their topic wakes them.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use gristmill_core::departure::Activity;
 use gristmill_core::topic::live::{Messages, Read, TICK};
 use prost::Message as _;
 use tokio::sync::oneshot;
@@ -62,17 +62,18 @@ impl FeedTask {
             self.fallback.unsubscribe();
             // Otherwise the lease expires.
             let close = self.grain.request_encoded(CLOSE, self.read.reader.encode_to_vec().into());
-            self.grain.cluster().node().end_of_streams.run_until_cancelled(close).await;
+            self.grain.cluster().node().departure.during(Activity::Streams, close).await;
         }
     }
 
     /// Only a withdrawal passes the streams on to the next node instance.
     async fn read_in_each_instance(&mut self) {
         let mut node = Arc::clone(&self.node);
-        while node.end_of_streams.run_until_cancelled(self.read_all()).await.is_none() && node.is_withdrawn() {
+        while node.departure.during(Activity::Streams, self.read_all()).await.is_none() && node.departure.is_withdrawn()
+        {
             match node.successor() {
                 Some(next) => node = Arc::clone(next),
-                None if node.is_restarting.load(Ordering::SeqCst) => sleep(BACKOFF).await,
+                None if node.departure.will_rejoin() => sleep(BACKOFF).await,
                 None => return,
             }
         }

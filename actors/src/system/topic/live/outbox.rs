@@ -8,6 +8,7 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_core::departure::Activity;
 use gristmill_core::topic::live::Publication;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -158,8 +159,8 @@ impl SendTask {
         tokio::select! {
             biased;
             () = changed.notified() => true,
-            () = self.node.topics.closing.cancelled() => false,
-            () = self.node.end_of_streams.cancelled() => false,
+            () = self.node.departure.end_of(Activity::Publishing) => false,
+            () = self.node.departure.end_of(Activity::Streams) => false,
             () = sleep(LINGER) => false,
         }
     }
@@ -168,7 +169,7 @@ impl SendTask {
         if self.batch.iter().any(Queued::is_of_turn) {
             self.open.get_or_insert_with(|| self.node.topics.work.begin(TopicWork::OpenQueue));
             self.sender.publisher.queue_on.get_or_insert_with(|| self.node.me.id.to_string());
-        } else if self.node.topics.closing.is_cancelled() {
+        } else if self.node.departure.has_ended(Activity::Publishing) {
             self.sender.publisher.queue_on = None;
         }
 
@@ -196,13 +197,13 @@ impl SendTask {
             return self.sender.send(messages, deadline).await;
         }
         // Once this instance has ended, the next activations of its grains may have published later messages.
-        let sent = self.node.end_of_streams.run_until_cancelled(self.sender.send(messages, deadline)).await;
+        let sent = self.node.departure.during(Activity::Streams, self.sender.send(messages, deadline)).await;
         sent.unwrap_or_else(|| Err(RequestError::UnknownOutcome { detail: "this node has stopped".into() }))
     }
 
     /// Fails the messages that have no time for another attempt.
     async fn give_up_oldest(&mut self, error: &RequestError) {
-        let has_ended = self.node.end_of_streams.is_cancelled();
+        let has_ended = self.node.departure.has_ended(Activity::Streams);
         let is_final = has_ended || matches!(error, RequestError::UnknownKind { .. } | RequestError::NotRunning);
         let next_attempt = deadline_in(2 * BACKOFF);
         let expired = self.batch.iter().take_while(|queued| is_final || queued.deadline <= next_attempt).count();

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use gristmill_core::departure::Activity;
 use gristmill_core::topic::log::{MAX_SUBSCRIBERS, Subscription, Subscriptions, subscriber_rows};
 use gristmill_core::transaction::StoredCall;
 use gristmill_core::transaction::keys::Table;
@@ -67,7 +68,7 @@ fn notify(cluster: &ClusterContext, topic: &str, method: &'static str, request: 
     let request = request.encode_to_vec().into();
     cluster.node().runtime.spawn(async move {
         let node = topic.cluster().instance();
-        if let Some(Err(error)) = node.end_of_streams.run_until_cancelled(topic.request_encoded(method, request)).await
+        if let Some(Err(error)) = node.departure.during(Activity::Streams, topic.request_encoded(method, request)).await
             && !is_from_older_member(&error)
         {
             warn_throttled!(node, topic = %topic.identity(), %error, "failed to notify a topic of a subscription");

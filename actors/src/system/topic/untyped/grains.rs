@@ -21,7 +21,7 @@ use crate::grain::GrainContext;
 use crate::node::context::ClusterContext;
 use crate::request::GrainRef;
 use crate::system::topic::protocol::{self, FULL, SUBSCRIBERS, SubscriptionChange};
-use crate::telemetry::warn_throttled;
+use crate::telemetry::losses::Loss;
 
 /// The grain that stores the list. `None` if no member could host it.
 fn list_of(cluster: &ClusterContext, topic: &str) -> Option<GrainRef> {
@@ -96,10 +96,7 @@ pub(super) fn hand_over(context: &GrainContext, topic: &Topic, is_only_copy: boo
 pub(super) fn report_loss(context: &GrainContext, topic: &Topic) {
     let grains = subscribed_to(topic).count();
     if grains > 0 {
-        let node = context.cluster().instance();
-        let topic = &context.identity().identity;
-        node.telemetry.metrics.lost_memory_states.add_one();
-        warn_throttled!(node, topic, grains, "a topic has stopped, which ends the subscriptions that are not stored");
+        context.report_loss(Loss::Subscriptions, &format_args!("subscribed grains: {grains}"));
     }
 }
 

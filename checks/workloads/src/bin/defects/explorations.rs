@@ -130,8 +130,8 @@ pub(crate) const DEFECTS: &[Defect] = &[
     Defect {
         name: "NoFlushReserve",
         rule: "write_behind::busy::backlog_that_outlasts_a_deactivation_loses_nothing",
-        file: "actors/src/cluster/instance/drain.rs",
-        text: "handle.preempt()",
+        file: "actors/src/node/departure.rs",
+        text: "handle.needs_reserve()",
         replacement: "!$ON && $0",
     },
     // The readers are not told of a message whose commit may have been applied.

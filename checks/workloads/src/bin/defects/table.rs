@@ -368,9 +368,9 @@ pub(crate) const DEFECTS: &[Defect] = &[
     Defect {
         name: "IdlenessMoves",
         rule: "only_a_move_keeps_memory",
-        file: "actors/src/grain/moving.rs",
-        text: "let is_move =",
-        replacement: "$0 $ON ||",
+        file: "core/src/placement/deactivation.rs",
+        text: "self.memory == Some(Memory::Moves)",
+        replacement: "$0 || $ON && self.memory == Some(Memory::Dropped)",
     },
     // A parked grain waits for a call.
     Defect {

@@ -29,6 +29,7 @@ use crate::node::Work;
 use crate::persistence::{Caller, DeletingTurn};
 use crate::runtime::clock::wall_clock;
 use crate::telemetry::activity::Source;
+use crate::telemetry::losses::Loss;
 use crate::telemetry::observer;
 
 impl Changes {
@@ -107,7 +108,7 @@ impl Changes {
         }
         let reason = Bytes::from_static(reason.as_str().as_bytes());
         if let Err(error) = self.run_hook(hook, reason.into(), &**view).await {
-            self.activation.context.report_failed_deactivation(&error);
+            self.activation.context.report_loss(Loss::FailedHook, &error);
         } else if !self.activation.moves_memory() {
             self.activation.driver.recovery().release_memory();
         }

@@ -5,29 +5,24 @@
 //! make calls throughout, and keeps its subscriptions and its shared values.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use gristmill_core::Address;
+use gristmill_core::departure::Fault;
 use gristmill_messages::logging;
-use tokio::time::sleep;
 
-use super::{Rejoin, RejoinResult, addresses};
+use super::{Departed, Rejoin, addresses, leave_and_free_port};
 use crate::cluster::StartError;
-use crate::cluster::instance::Instance;
+use crate::cluster::instance::{Instance, LeaveOutcome};
 use crate::node::{DeliveryMessage, GossipExport, GossipMessage, Node, Role, TopicStream};
 use crate::runtime::sync::lock;
-use crate::runtime::tasks::spawn_boxed;
 use crate::system::links::{inherit_relays, links_restored};
 use crate::system::provider::SeedNodes;
 use crate::system::storage::access_restored;
+use crate::telemetry::losses::Report;
 use crate::telemetry::statistics::{Level, Note, Subject};
 
-/// The grace period after a link has broken. The grains still work, so they get time to finish.
-const BROKEN_LINK_GRACE: Duration = Duration::from_secs(30);
-
 impl Rejoin {
-    pub(in crate::cluster) async fn after_withdrawal(self, mut instance: Box<Instance>) -> RejoinResult {
+    pub(super) async fn after_withdrawal(self, mut instance: Box<Instance>, fault: Fault) -> Departed {
         let member = Arc::clone(&instance.node);
         let config = instance.config.clone();
         record_withdrawal(&member);
@@ -35,15 +30,18 @@ impl Rejoin {
         let mut gossip = export_gossip(&member).await;
         let mut streams = export_streams(&member).await;
 
-        let grace = begin_grace_period(&member);
-        let left = self.leave(&mut instance, grace).await;
-        if let Err(error) = &left {
+        let mut outcome = leave_and_free_port(&mut instance).await;
+        if let Err(error) = outcome.result() {
             logging::info!(%error, "this member has withdrawn");
         }
-        // Without the storage backend, forced stops are expected.
-        let ended = if self.end.is_cancelled() && !member.has_lost_storage() { left } else { Ok(()) };
+        if fault == Fault::Storage {
+            // Without the storage backend, forced stops are expected.
+            outcome = LeaveOutcome { report: Report { cut_off: 0, ..outcome.report }, stopped: Ok(()) };
+        }
+        // A shutdown that comes later has no part in this.
+        let left = if member.departure.will_rejoin() { Ok(()) } else { outcome.result() };
 
-        match self.end.run_until_cancelled(self.start_client(&instance, seeds)).await {
+        match self.unless_cancelled(self.start_client(&instance, seeds)).await {
             Some(Ok(mut client)) => {
                 import_gossip(&client.node, gossip.take());
                 inherit_relays(&client.node, &member);
@@ -57,16 +55,15 @@ impl Rejoin {
         }
 
         let mut probation = lock(&member.links).probation();
-        if member.has_lost_storage() {
-            let restored = access_restored(&member, |error| instance.node.update_withdrawal(error));
-            self.end.run_until_cancelled(restored).await;
+        if fault == Fault::Storage {
+            let restored = access_restored(&member, |error| instance.node.departure.update_withdrawal(error));
+            self.unless_cancelled(restored).await;
         } else {
-            self.end.run_until_cancelled(links_restored(&instance.node, &mut probation)).await;
+            self.unless_cancelled(links_restored(&instance.node, &mut probation)).await;
         }
         let known = addresses(&instance.node);
-        let Some(mut next) = self.join(&instance.node, &config, member.hosts(), &known).await else {
-            self.finish_calls(&mut instance).await;
-            return ended.and(instance.stop().await).map(|()| None);
+        let Some(mut next) = self.join(&instance.node, &config, &known).await else {
+            return self.exit_instead(instance, left).await;
         };
 
         lock(&next.node.links).returned(&probation);
@@ -77,7 +74,7 @@ impl Rejoin {
         import_streams(&next.node, streams);
         drop(instance.stop_actors().await);
         next.retain_previous(instance);
-        Ok(Some(next))
+        Departed::Rejoined(next)
     }
 
     /// Starts a client of the members that remain. It cannot find them through the witness.
@@ -87,8 +84,7 @@ impl Rejoin {
         config.provider = Arc::new(SeedNodes::new(seeds));
         let statistics = Arc::clone(&left.node.telemetry.statistics);
         let mut client = Instance::listen(&self.root, config, Role::Client, false, statistics).await?;
-        client.node.is_restarting.store(true, Ordering::SeqCst);
-        client.node.withdrawal.store(left.node.withdrawal.load_full());
+        client.node.departure.continue_withdrawal(&left.node.departure);
         match client.join(&self.root, &[], None).await {
             // The client keeps looking for a member.
             Ok(()) | Err(StartError::NoMember(_)) => Ok(Box::new(client)),
@@ -105,8 +101,8 @@ fn client_seeds(member: &Node) -> Vec<Address> {
 }
 
 fn record_withdrawal(node: &Node) {
-    let reason = &node.withdrawal.load_full().unwrap_or_default().reason;
-    if !node.has_lost_storage() {
+    let reason = &node.departure.withdrawal().unwrap_or_default().reason;
+    if !node.departure.has_lost_storage() {
         logging::warn!(peers = %reason, "a link between members stays broken: this one hands over its grains");
         let note = Note::new(Subject::Grains, Level::Warning, "has withdrawn because of a broken link", reason);
         node.telemetry.events.log.add(note);
@@ -119,28 +115,6 @@ fn record_withdrawal(node: &Node) {
         "has withdrawn because it cannot use the storage backend",
         reason,
     ));
-}
-
-/// Returns the grace period of the handover. After a loss of storage, the commits that outlast it are cancelled.
-fn begin_grace_period(member: &Node) -> Duration {
-    if !member.has_lost_storage() {
-        return BROKEN_LINK_GRACE;
-    }
-    // The grains wait for the backend, so a longer grace period would only delay their next activation. The drain waits
-    // longer only for their parcels.
-    let grace = member.config.timing.membership.probe_interval;
-    cancel_commits_after(member, grace);
-    grace
-}
-
-/// A commit that waits for a connection would otherwise be sent after the outage. The grain's next activation would
-/// then be stale until it notices.
-fn cancel_commits_after(node: &Node, grace: Duration) {
-    let commits = node.end_of_commits.clone();
-    spawn_boxed(async move {
-        sleep(grace).await;
-        commits.cancel();
-    });
 }
 
 /// Stops the gossip actor. Returns `None` if it has already stopped.
