@@ -69,7 +69,7 @@ mod table;
 mod tests;
 mod transfer;
 
-use internal::{ActivationsOut, InternalEvent, InternalInput};
+use internal::{ActivationsOut, InternalEffect, InternalEvent, InternalInput};
 use local::LocalKinds;
 use pacing::Pacing;
 use parcels::Parcels;
@@ -262,18 +262,19 @@ impl Activations {
         self.handle_internal(now, input.into(), &mut internal);
 
         for effect in internal.drain_effects() {
-            out.effect(effect);
+            match effect {
+                InternalEffect::Public(effect) => out.effect(effect),
+                // No public input causes them.
+                InternalEffect::Fetch { .. } | InternalEffect::AnswerFetch(..) => {}
+                // A driver without them is only slower.
+                InternalEffect::RequestDrain { .. } | InternalEffect::Expedite(..) => {}
+            }
         }
         for event in internal.drain_events() {
             match event {
                 InternalEvent::Public(event) => out.event(event),
                 // No public input causes them.
-                InternalEvent::Discarded(_)
-                | InternalEvent::Fetch { .. }
-                | InternalEvent::AnswerFetch(..)
-                | InternalEvent::ParcelDropped { .. } => {}
-                // A driver without them is only slower.
-                InternalEvent::Awaited { .. } | InternalEvent::Expedited(..) => {}
+                InternalEvent::Discarded(_) | InternalEvent::ParcelDropped { .. } => {}
             }
         }
     }
@@ -355,7 +356,7 @@ impl Activations {
             Input::TopologyChanged(rendezvous) => {
                 self.change_topology(now, rendezvous, out);
                 for (by, request) in self.handover.take_due_requests() {
-                    out.effect(Effect::Confirm(request, self.confirmation(by)));
+                    out.effect(Effect::Confirm(request, self.confirmation(by)).into());
                 }
             }
             Input::Requested(request, identity) => self.request(request, identity, Readiness::Active, out),
@@ -364,7 +365,7 @@ impl Activations {
             Input::ConfirmationRequested(request, by, topology, clock) => {
                 self.handover.clock.follow(clock);
                 if let Some(request) = self.handover.asked(by, request, topology) {
-                    out.effect(Effect::Confirm(request, self.confirmation(by)));
+                    out.effect(Effect::Confirm(request, self.confirmation(by)).into());
                 }
             }
             Input::Confirmed(member, confirmation) => {
@@ -417,7 +418,7 @@ impl Activations {
 
         if let Some(Poll { missing, to_ask }) = self.handover.poll(now) {
             for member in to_ask {
-                out.effect(Effect::AskConfirmation(member));
+                out.effect(Effect::AskConfirmation(member).into());
             }
             if self.handover.held() > 0 && !missing.is_empty() {
                 let identities = self.handover.held();
@@ -439,7 +440,7 @@ impl Activations {
 
         let deadline = self.next_deadline();
         if let Some(timer) = self.alarm.wake_at(now, deadline) {
-            out.effect(Effect::SetTimer(timer));
+            out.effect(Effect::SetTimer(timer).into());
         }
     }
 
@@ -572,8 +573,8 @@ impl Activations {
     ) {
         match self.locate(request, identity, readiness, out) {
             Ok(None) => {}
-            Ok(Some(location)) => out.effect(Effect::Answer(request, Ok(location))),
-            Err(refusal) => out.effect(Effect::Answer(request, Err(refusal))),
+            Ok(Some(location)) => out.effect(Effect::Answer(request, Ok(location)).into()),
+            Err(refusal) => out.effect(Effect::Answer(request, Err(refusal)).into()),
         }
     }
 
@@ -638,7 +639,7 @@ impl Activations {
         if !self.may_start(&request.identity.kind, hash) {
             if !self.handover.is_held(hash) {
                 for (member, activation) in self.handover.running_elsewhere(hash) {
-                    out.event(InternalEvent::Awaited { member, hash, activation });
+                    out.effect(InternalEffect::RequestDrain { member, hash, activation });
                 }
             }
             let is_held = self.handover.hold(hash, request, self.config.max_waiters);
@@ -680,7 +681,7 @@ impl Activations {
         let epoch = self.handover.clock.take();
         let slot = self.table.insert(hash, activation, Arc::clone(&identity), epoch, SlotState::Activating);
         let location = slot.location(self.me);
-        out.effect(Effect::Spawn(location, identity));
+        out.effect(Effect::Spawn(location, identity).into());
         location
     }
 
@@ -719,7 +720,7 @@ impl Activations {
         self.parcels.remove(activation);
         // Only an activation that has started can be in a cache.
         if let Some(reason) = reason.filter(|_| slot.has_started()) {
-            out.effect(Effect::Announce(slot.location(self.me), Arc::clone(&slot.identity), reason));
+            out.effect(Effect::Announce(slot.location(self.me), Arc::clone(&slot.identity), reason).into());
         }
         self.retry_waiters(&slot, out);
     }
@@ -830,6 +831,6 @@ fn stopped_before_active(reason: DeactivationReason) -> Unresolved {
 
 fn answer(waiters: Vec<RequestId>, answer: &Result<Location, Unresolved>, out: &mut ActivationsOut) {
     for request in waiters {
-        out.effect(Effect::Answer(request, answer.clone()));
+        out.effect(Effect::Answer(request, answer.clone()).into());
     }
 }

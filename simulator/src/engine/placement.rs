@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::membership::{Membership, Phase};
-use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEvent, InternalInput};
+use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEffect, InternalEvent, InternalInput};
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
 use gristmill_core::placement::{Confirmation, DeactivationReason, Location, Rendezvous, Unresolved};
 use gristmill_core::{Member, Outbox, RequestId, Timestamp};
@@ -300,13 +300,12 @@ impl Simulation {
             match event {
                 InternalEvent::Discarded(activations) => self.count_discard(id, activations),
                 InternalEvent::Public(Event::Drained(_)) => self.push(self.now, SimulationEvent::Drained(id)),
-                // The simulated drains do not queue.
-                InternalEvent::Public(_) | InternalEvent::Awaited { .. } | InternalEvent::Expedited(..) => {}
-                // The simulated grains leave no parcels.
-                InternalEvent::Fetch { .. } | InternalEvent::AnswerFetch(..) | InternalEvent::ParcelDropped { .. } => {}
+                InternalEvent::Public(_) | InternalEvent::ParcelDropped { .. } => {}
             }
         }
         for effect in out.drain_effects() {
+            // The simulated drains do not queue, and the simulated grains leave no parcels.
+            let InternalEffect::Public(effect) = effect else { continue };
             match effect {
                 Effect::Spawn(location, identity) => self.spawn(id, location, identity),
                 Effect::Answer(request, Ok(location)) => {

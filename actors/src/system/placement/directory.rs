@@ -9,7 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use fnv::FnvHashMap;
-use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEvent, InternalInput};
+use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEffect, InternalEvent, InternalInput};
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
 use gristmill_core::placement::deactivation::{Cause, Phase, Start, Unsaved};
 use gristmill_core::placement::moves::{DropCause, FetchReply, SealedParcel};
@@ -437,19 +437,6 @@ impl DirectoryState {
             match event {
                 InternalEvent::Public(event) => self.publish(node, event),
                 InternalEvent::Discarded(activations) => actions.push(DeferredAction::ReportDiscarded(activations)),
-                InternalEvent::Awaited { member, hash, activation } => {
-                    self.request_drain(node, member, hash, activation)
-                }
-                InternalEvent::Expedited(activation, reason) => {
-                    actions.push(DeferredAction::End(activation, Cause::of_drain(reason)))
-                }
-                InternalEvent::Fetch { holder, released } => spawn_fetch(node, holder, released),
-                InternalEvent::AnswerFetch(request, reply) => {
-                    node.telemetry.tally.count_moved(reply.as_ref().map_or(0, |reply| reply.released.len()));
-                    if let Some(asker) = self.peers.remove(&request) {
-                        actions.push(DeferredAction::AnswerFetch(Box::new((asker, reply))));
-                    }
-                }
                 InternalEvent::ParcelDropped { identity, has_flush, cause } => {
                     if matches!(cause, DropCause::GracePeriod | DropCause::Halted) {
                         node.telemetry.tally.count_cut_off(&identity);
@@ -462,7 +449,25 @@ impl DirectoryState {
         actions
     }
 
-    fn perform(&mut self, node: &Arc<Node>, effect: Effect) -> Option<DeferredAction> {
+    fn perform(&mut self, node: &Arc<Node>, effect: InternalEffect) -> Option<DeferredAction> {
+        match effect {
+            InternalEffect::Public(effect) => return self.perform_public(node, effect),
+            InternalEffect::RequestDrain { member, hash, activation } => {
+                self.request_drain(node, member, hash, activation)
+            }
+            InternalEffect::Expedite(activation, reason) => {
+                return Some(DeferredAction::End(activation, Cause::of_drain(reason)));
+            }
+            InternalEffect::Fetch { holder, released } => spawn_fetch(node, holder, released),
+            InternalEffect::AnswerFetch(request, reply) => {
+                node.telemetry.tally.count_moved(reply.as_ref().map_or(0, |reply| reply.released.len()));
+                return Some(DeferredAction::AnswerFetch(Box::new((self.peers.remove(&request)?, reply))));
+            }
+        }
+        None
+    }
+
+    fn perform_public(&mut self, node: &Arc<Node>, effect: Effect) -> Option<DeferredAction> {
         match effect {
             Effect::Spawn(location, identity) => return Some(self.spawn(node, location, identity)),
             Effect::Answer(request, answer) => {

@@ -1,7 +1,7 @@
 //! The end of activations: the order and the deadlines of drains, a shutdown, and a halt.
 //!
 //! The driver needs seconds to drain hundreds of thousands of grains. It does so in the order of the effects, except
-//! for a grain that a caller waits for, which is [expedited](InternalEvent::Expedited).
+//! for a grain that a caller waits for, which is [expedited](InternalEffect::Expedite).
 //! The drains of a kind with an `on_deactivate` are also [paced](super::pacing).
 
 use alloc::vec::Vec;
@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use gristmill_messages::ActivationId;
 
-use super::internal::{ActivationsOut, InternalEvent};
+use super::internal::{ActivationsOut, InternalEffect, InternalEvent};
 use super::pacing::DrainQueue;
 use super::table::{Slot, SlotState};
 use super::{Activations, DirectoryPhase, Effect, answer, not_owned};
@@ -50,7 +50,7 @@ impl Activations {
         if !self.has_grace_period && now < self.last_drain_start {
             self.start_drain_timeout(now, activation);
         }
-        out.event(InternalEvent::Expedited(activation, reason));
+        out.effect(InternalEffect::Expedite(activation, reason));
     }
 
     pub(super) fn discard(&mut self, now: Timestamp, kinds: &[KindName], out: &mut ActivationsOut) {
@@ -67,7 +67,7 @@ impl Activations {
                 self.start_drain_timeout(now, *activation);
             }
             self.limit_to_default_timeout(now, *activation);
-            out.effect(Effect::Drain(*activation, DeactivationReason::Discarded));
+            out.effect(Effect::Drain(*activation, DeactivationReason::Discarded).into());
         }
         out.event(InternalEvent::Discarded(activations.len()));
         self.settle(now, out);
@@ -98,7 +98,7 @@ impl Activations {
         if !self.has_grace_period {
             self.start_drain_timeout(now, activation);
         }
-        out.effect(Effect::Drain(activation, reason));
+        out.effect(Effect::Drain(activation, reason).into());
     }
 
     fn queue_of(&mut self, activation: ActivationId) -> Option<&mut DrainQueue> {
@@ -182,7 +182,7 @@ impl Activations {
         self.release(held, out);
         for activation in self.table.activations() {
             self.retire(activation, DeactivationReason::ShuttingDown, out);
-            out.effect(Effect::Stop(activation));
+            out.effect(Effect::Stop(activation).into());
         }
     }
 
@@ -246,7 +246,7 @@ impl Activations {
             *abandoned = self.table.len();
             self.drop_parcels(DropCause::GracePeriod, out);
             for activation in self.table.activations() {
-                out.effect(Effect::Stop(activation));
+                out.effect(Effect::Stop(activation).into());
                 self.remove(now, activation, Ok(DeactivationReason::Unresponsive), out);
             }
         }
@@ -259,7 +259,7 @@ impl Activations {
                 self.draining.insert((extended, activation));
             } else if self.has_grain(activation) {
                 self.exempt_from_pacing(activation);
-                out.effect(Effect::Stop(activation));
+                out.effect(Effect::Stop(activation).into());
             }
         }
     }

@@ -1,6 +1,6 @@
-//! The complete inputs and events of [`Activations`](super::Activations), for the drivers of Gristmill.
+//! The complete inputs, effects and events of [`Activations`](super::Activations), for the drivers of Gristmill.
 //!
-//! The public enums are exhaustive and cannot grow, so new variants are added here. New effects are among the events.
+//! The public enums are exhaustive and cannot grow, so new variants are added here.
 //! This module is not a stable API.
 
 use alloc::sync::Arc;
@@ -17,7 +17,7 @@ use crate::placement::moves::{DropCause, FetchQuery, FetchReply, SealedParcel};
 use crate::placement::{DeactivationReason, Unresolved};
 
 /// The output of [`handle_internal`](super::Activations::handle_internal).
-pub type ActivationsOut = Outbox<Effect, InternalEvent>;
+pub type ActivationsOut = Outbox<InternalEffect, InternalEvent>;
 
 /// Any input to the activation directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub enum InternalInput {
     /// A caller or an operator deactivates a grain, which may be hung. It gets at most the default drain timeout, also
     /// if it is already draining.
     DeactivateOnRequest(ActivationId),
-    /// Another member has reported this activation as [awaited](InternalEvent::Awaited), or its memory is needed.
+    /// Another member has reported this activation as [awaited](InternalEffect::RequestDrain), or its memory is needed.
     /// Ignored while it serves.
     Expedite(ActivationId),
     /// Drains activations as [`Discarded`](DeactivationReason::Discarded), also those that are draining for
@@ -68,22 +68,20 @@ pub enum InternalInput {
     Halt(Cause),
     /// The node has started, and can activate grains. A start that fails before this takes no parcel with it.
     StartFetching,
-    /// A member asks for its parcels. The answer is an [`InternalEvent::AnswerFetch`].
+    /// A member asks for its parcels. The answer is an [`InternalEffect::AnswerFetch`].
     FetchRequested(FetchQuery),
-    /// The outcome of an [`InternalEvent::Fetch`]; `None` after a failure.
+    /// The outcome of an [`InternalEffect::Fetch`]; `None` after a failure.
     Fetched(MemberId, Option<FetchReply>),
 }
 
-/// Any event of the activation directory.
+/// Any action for the driver to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum InternalEvent {
-    /// An event of the public API.
-    Public(Event),
-    /// An [`InternalInput::Discard`] has applied to this many activations, possibly none.
-    Discarded(usize),
+pub enum InternalEffect {
+    /// An effect of the public API.
+    Public(Effect),
     /// A request waits for an activation on another member, which should [expedite](InternalInput::Expedite) it. It is
     /// repeated for as long as the request waits.
-    Awaited {
+    RequestDrain {
         /// The member that has listed the activation as running.
         member: MemberId,
         /// The stable hash of the identity.
@@ -92,7 +90,7 @@ pub enum InternalEvent {
         activation: ActivationId,
     },
     /// A request waits for this draining activation. If its [`Effect::Drain`] is still queued, it should run now.
-    Expedited(ActivationId, DeactivationReason),
+    Expedite(ActivationId, DeactivationReason),
     /// Ask a member for parcels, and report [`InternalInput::Fetched`] exactly once.
     Fetch {
         /// The member.
@@ -102,6 +100,15 @@ pub enum InternalEvent {
     },
     /// Answer a fetch; `None` refuses it.
     AnswerFetch(RequestId, Option<FetchReply>),
+}
+
+/// Any event of the activation directory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum InternalEvent {
+    /// An event of the public API.
+    Public(Event),
+    /// An [`InternalInput::Discard`] has applied to this many activations, possibly none.
+    Discarded(usize),
     /// A grain has lost its parcel, unless another member has a copy.
     ParcelDropped {
         /// The grain.
@@ -116,6 +123,12 @@ pub enum InternalEvent {
 impl From<Input> for InternalInput {
     fn from(input: Input) -> Self {
         Self::Public(input)
+    }
+}
+
+impl From<Effect> for InternalEffect {
+    fn from(effect: Effect) -> Self {
+        Self::Public(effect)
     }
 }
 

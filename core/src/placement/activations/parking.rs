@@ -127,7 +127,7 @@ impl Activations {
         if let SlotState::Parked { reason } = slot.state
             && previous.epoch != ActivationEpoch::default()
         {
-            out.effect(Effect::Announce(previous, Arc::clone(&slot.identity), reason));
+            out.effect(Effect::Announce(previous, Arc::clone(&slot.identity), reason).into());
         }
         let location = self.spawn(slot.hash, slot.identity, out);
         self.resuming.insert(location.activation, parcel);
@@ -143,7 +143,7 @@ impl Activations {
         let SlotState::Parked { reason } = self.table.of_activation(activation)?.state else { return None };
         self.parcels.remove(activation);
         let slot = self.table.remove(activation)?;
-        out.effect(Effect::Announce(slot.location(self.me), Arc::clone(&slot.identity), reason));
+        out.effect(Effect::Announce(slot.location(self.me), Arc::clone(&slot.identity), reason).into());
         Some(slot.identity)
     }
 

@@ -116,7 +116,8 @@ impl DirectoryNode {
         self.activations.handle_internal(self.now, input, &mut out);
         let Some(InternalEvent::Discarded(discarded)) = out.drain_events().next() else { panic!("no count") };
         self.activations.check_invariants();
-        (discarded, out.drain_effects().collect())
+        let public = |effect| if let InternalEffect::Public(effect) = effect { effect } else { panic!("{effect:?}") };
+        (discarded, out.drain_effects().map(public).collect())
     }
 
     /// The effects of restarting the handover, without timers.
@@ -124,7 +125,7 @@ impl DirectoryNode {
         let mut out = Outbox::new();
         let input = InternalInput::Discard { kinds: vec![], merge: Some(TopologyVersion::new(version)) };
         self.activations.handle_internal(self.now, input, &mut out);
-        out.drain_effects().filter(|effect| !matches!(effect, Effect::SetTimer(_))).collect()
+        bulk::Output::of(out).effects
     }
 
     /// A member confirms the current topology, and lists these grains as running.

@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use gristmill_messages::{ActivationId, MemberId};
 
-use super::internal::{ActivationsOut, InternalEvent};
+use super::internal::{ActivationsOut, InternalEffect};
 use super::{Activations, DirectoryPhase};
 use crate::outbox::RequestId;
 use crate::placement::handover::ListingVersion;
@@ -96,7 +96,7 @@ impl Activations {
     fn fetch(&mut self, holder: MemberId, released: Vec<ActivationId>, out: &mut ActivationsOut) {
         if self.may_fetch() && self.handover.has_listing(holder) {
             self.transfers.fetches.insert(holder, Fetch::InFlight(self.handover.listing_version()));
-            out.event(InternalEvent::Fetch { holder, released });
+            out.effect(InternalEffect::Fetch { holder, released });
         }
     }
 
@@ -144,7 +144,7 @@ impl Activations {
     pub(super) fn fetch_requested(&mut self, now: Timestamp, query: FetchQuery, out: &mut ActivationsOut) {
         let FetchQuery { request, asker, batch_bytes, lease_end, .. } = query;
         if let Some(abandoned) = self.transfers.polls.remove(&asker) {
-            out.event(InternalEvent::AnswerFetch(abandoned.request, None));
+            out.effect(InternalEffect::AnswerFetch(abandoned.request, None));
         }
 
         let mut released = Vec::new();
@@ -187,7 +187,7 @@ impl Activations {
     ) {
         // After an eviction, the grains may have run elsewhere.
         if now >= poll.lease_end {
-            return out.event(InternalEvent::AnswerFetch(poll.request, None));
+            return out.effect(InternalEffect::AnswerFetch(poll.request, None));
         }
         let mut offers = Vec::new();
         let mut bytes = 0;
@@ -200,7 +200,7 @@ impl Activations {
             }
         }
         let reply = FetchReply { offers, released, has_more, clock: self.clock() };
-        out.event(InternalEvent::AnswerFetch(poll.request, Some(reply)));
+        out.effect(InternalEffect::AnswerFetch(poll.request, Some(reply)));
     }
 
     fn offer(&self, activation: ActivationId) -> Option<Offer> {

@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use gristmill_core::alarm::TimerEpoch;
-use gristmill_core::placement::activations::internal::ActivationsOut;
+use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEffect};
 use gristmill_core::placement::activations::{Activations, Effect, Input};
 use gristmill_core::placement::{Confirmation, Rendezvous};
 use gristmill_core::{Member, Timestamp};
@@ -93,7 +93,9 @@ impl PlacementState {
     }
 
     fn inject_into_effects(&mut self, bug: Bug, out: &mut ActivationsOut) {
-        for mut effect in out.drain_effects().collect::<Vec<_>>() {
+        for effect in out.drain_effects().collect::<Vec<_>>() {
+            // The simulator ignores the others.
+            let InternalEffect::Public(mut effect) = effect else { continue };
             match &mut effect {
                 Effect::AskConfirmation(_) if bug == Bug::NeverAsks => continue,
                 Effect::Confirm(_, confirmation) if bug == Bug::ListsNoGrains => confirmation.running.clear(),
@@ -103,7 +105,7 @@ impl PlacementState {
                 Effect::Spawn(location, identity) => self.started.push((identity.stable_hash(), location.activation)),
                 _ => {}
             }
-            out.effect(effect);
+            out.effect(effect.into());
         }
     }
 }

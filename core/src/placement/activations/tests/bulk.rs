@@ -9,7 +9,22 @@ const OTHER: MemberId = MemberId::new(2);
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Output {
     pub(super) effects: Vec<Effect>,
+    pub(super) internal: Vec<InternalEffect>,
     pub(super) events: Vec<InternalEvent>,
+}
+
+impl Output {
+    pub(super) fn of(mut out: ActivationsOut) -> Self {
+        let mut output = Self { events: out.drain_events().collect(), ..Self::default() };
+        for effect in out.drain_effects() {
+            match effect {
+                InternalEffect::Public(Effect::SetTimer(_)) => {}
+                InternalEffect::Public(effect) => output.effects.push(effect),
+                internal => output.internal.push(internal),
+            }
+        }
+        output
+    }
 }
 
 impl DirectoryNode {
@@ -17,8 +32,7 @@ impl DirectoryNode {
     pub(super) fn output(&mut self, input: impl Into<InternalInput>) -> Output {
         let mut out = Outbox::new();
         self.activations.handle_internal(self.now, input.into(), &mut out);
-        let effects = out.drain_effects().filter(|effect| !matches!(effect, Effect::SetTimer(_))).collect();
-        Output { effects, events: out.drain_events().collect() }
+        Output::of(out)
     }
 
     /// Lets time pass, and returns the effects of the timers.
@@ -27,7 +41,7 @@ impl DirectoryNode {
         let mut out = Outbox::new();
         self.activations.wake(self.now, &mut out);
         self.activations.settle(self.now, &mut out);
-        out.drain_effects().filter(|effect| !matches!(effect, Effect::SetTimer(_))).collect()
+        Output::of(out).effects
     }
 
     /// A node that has begun to drain this many grains, which have all moved.
@@ -63,8 +77,9 @@ fn own_identities(count: usize) -> Vec<Arc<ClusterIdentity>> {
 fn first_request_asks_the_previous_owner_for_its_grain() {
     let grains = own_identities(2);
     let mut node = DirectoryNode::waiting_for(&grains);
-    let awaited = InternalEvent::Awaited { member: OTHER, hash: grains[1].stable_hash(), activation: activation(2) };
-    assert_eq!(node.output(request(1, &grains[1])).events, [awaited]);
+    let awaited =
+        InternalEffect::RequestDrain { member: OTHER, hash: grains[1].stable_hash(), activation: activation(2) };
+    assert_eq!(node.output(request(1, &grains[1])).internal, [awaited]);
     assert_eq!(node.output(request(2, &grains[1])), Output::default());
 }
 
@@ -87,11 +102,11 @@ fn confirmation_is_repeated_only_for_an_overdue_grain() {
 #[test]
 fn expedited_grain_keeps_its_first_reason_unless_discarded() {
     let mut node = DirectoryNode::losing(1);
-    let expedited = |node: &mut DirectoryNode| node.output(InternalInput::Expedite(activation(1))).events;
+    let expedited = |node: &mut DirectoryNode| node.output(InternalInput::Expedite(activation(1))).internal;
     node.output(Input::ShutDown(Duration::from_secs(1)));
-    assert_eq!(expedited(&mut node), [InternalEvent::Expedited(activation(1), DeactivationReason::OwnershipMoved)]);
+    assert_eq!(expedited(&mut node), [InternalEffect::Expedite(activation(1), DeactivationReason::OwnershipMoved)]);
     node.discard(KIND);
-    assert_eq!(expedited(&mut node), [InternalEvent::Expedited(activation(1), DeactivationReason::Discarded)]);
+    assert_eq!(expedited(&mut node), [InternalEffect::Expedite(activation(1), DeactivationReason::Discarded)]);
 }
 
 #[test]
@@ -110,8 +125,8 @@ fn local_request_expedites_a_discarded_grain() {
     let mut node = DirectoryNode::alone();
     node.runs(1, &alice());
     node.discard(KIND);
-    let expedited = InternalEvent::Expedited(activation(1), DeactivationReason::Discarded);
-    assert_eq!(node.output(request(2, &alice())).events, [expedited]);
+    let expedited = InternalEffect::Expedite(activation(1), DeactivationReason::Discarded);
+    assert_eq!(node.output(request(2, &alice())).internal, [expedited]);
 }
 
 #[test]

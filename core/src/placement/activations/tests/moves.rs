@@ -1,5 +1,6 @@
 //! The limits of a holder. `checks/workloads/tests/live/moves/` has the interleavings of several members.
 
+use super::bulk::Output;
 use super::*;
 use crate::placement::activations::parcels::RELEASE_TIMEOUT;
 use crate::placement::activations::transfer::LONG_POLL;
@@ -22,9 +23,9 @@ impl DirectoryNode {
     }
 
     /// Only the third grain has flushes.
-    fn parks(&mut self, id: u64) -> Vec<InternalEvent> {
+    fn parks(&mut self, id: u64) -> Output {
         let parcel = SealedParcel { contents: vec![0; 1_000].into(), has_flush: id == 3, failed_starts: 0 };
-        self.output(InternalInput::Parked(activation(id), Ok(DeactivationReason::OwnershipMoved), parcel)).events
+        self.output(InternalInput::Parked(activation(id), Ok(DeactivationReason::OwnershipMoved), parcel))
     }
 
     fn holding() -> Self {
@@ -35,29 +36,29 @@ impl DirectoryNode {
         node
     }
 
-    fn is_fetched(&mut self, released: &[u64]) -> Vec<InternalEvent> {
+    fn is_fetched(&mut self, released: &[u64]) -> Output {
         let released = released.iter().copied().map(activation).collect();
         let lease_end = self.now + LEASE;
         let query = FetchQuery { request: RequestId::new(0), asker: OWNER, released, batch_bytes: 2_000, lease_end };
-        self.output(InternalInput::FetchRequested(query)).events
+        self.output(InternalInput::FetchRequested(query))
     }
 
-    fn waits(&mut self, duration: Duration) -> Vec<InternalEvent> {
+    fn waits(&mut self, duration: Duration) -> Output {
         self.now = self.now + duration;
         let mut out = Outbox::new();
         self.activations.wake_parcels(self.now, &mut out);
         self.activations.settle(self.now, &mut out);
-        out.drain_events().collect()
+        Output::of(out)
     }
 }
 
-fn reply(events: &[InternalEvent]) -> &FetchReply {
-    let Some(InternalEvent::AnswerFetch(_, Some(reply))) = events.last() else { panic!("{events:?}") };
+fn reply(output: &Output) -> &FetchReply {
+    let Some(InternalEffect::AnswerFetch(_, Some(reply))) = output.internal.last() else { panic!("{output:?}") };
     reply
 }
 
-fn offered(events: &[InternalEvent]) -> Vec<u64> {
-    reply(events).offers.iter().map(|offer| offer.activation.get()).collect()
+fn offered(output: &Output) -> Vec<u64> {
+    reply(output).offers.iter().map(|offer| offer.activation.get()).collect()
 }
 
 fn dropped(id: u64, cause: DropCause) -> InternalEvent {
@@ -79,9 +80,9 @@ fn reply_is_bounded_and_begins_with_awaited_grains() {
 #[test]
 fn long_poll_ends_with_a_parcel_or_its_timeout() {
     let mut node = DirectoryNode::moving();
-    assert_eq!(node.is_fetched(&[]), []);
+    assert_eq!(node.is_fetched(&[]), Output::default());
     assert!(reply(&node.waits(LONG_POLL)).has_more);
-    assert_eq!(node.is_fetched(&[]), []);
+    assert_eq!(node.is_fetched(&[]), Output::default());
     assert_eq!(offered(&node.parks(2)), [2]);
 }
 
@@ -90,16 +91,16 @@ fn holder_that_has_stalled_refuses_the_fetch() {
     let mut node = DirectoryNode::moving();
     node.is_fetched(&[]);
     node.now = node.now + LEASE;
-    assert_eq!(node.parks(1).last(), Some(&InternalEvent::AnswerFetch(RequestId::new(0), None)));
+    assert_eq!(node.parks(1).internal.last(), Some(&InternalEffect::AnswerFetch(RequestId::new(0), None)));
 }
 
 #[test]
 fn memory_expires_only_without_any_release() {
     let mut node = DirectoryNode::holding();
-    assert_eq!(node.waits(RELEASE_TIMEOUT / 2), []);
+    assert_eq!(node.waits(RELEASE_TIMEOUT / 2).events, []);
     node.is_fetched(&[1]);
-    assert_eq!(node.waits(RELEASE_TIMEOUT / 2), []);
-    assert_eq!(node.waits(RELEASE_TIMEOUT / 2), [dropped(2, DropCause::NotFetched)]);
+    assert_eq!(node.waits(RELEASE_TIMEOUT / 2).events, []);
+    assert_eq!(node.waits(RELEASE_TIMEOUT / 2).events, [dropped(2, DropCause::NotFetched)]);
     assert_eq!(offered(&node.is_fetched(&[])), [3]);
 }
 
@@ -113,7 +114,7 @@ fn parcels_are_dropped_once_nobody_can_use_them() {
         let mut node = DirectoryNode::moving();
         node.parks(1);
         assert_eq!(node.output(input).events, [dropped(1, cause)]);
-        assert_eq!(node.parks(2).last(), Some(&dropped(2, cause)));
+        assert_eq!(node.parks(2).events.last(), Some(&dropped(2, cause)));
         assert_eq!(node.activations.parked(), 0);
     }
 }
@@ -125,6 +126,6 @@ fn discard_drops_memory_and_keeps_flushes() {
     node.parks(3);
     let discarded = node.output(InternalInput::Discard { kinds: vec![KIND.into()], merge: None });
     assert_eq!(discarded.events, [dropped(1, DropCause::Outdated), InternalEvent::Discarded(1)]);
-    assert_eq!(node.parks(2).last(), Some(&dropped(2, DropCause::Outdated)));
+    assert_eq!(node.parks(2).events.last(), Some(&dropped(2, DropCause::Outdated)));
     assert_eq!(offered(&node.is_fetched(&[])), [3]);
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill_core::placement::activations::internal::{InternalEvent, InternalInput};
+use gristmill_core::placement::activations::internal::{InternalEffect, InternalEvent, InternalInput};
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
 use gristmill_core::placement::moves::{DropCause, FetchQuery, FetchReply, MARKER};
 use gristmill_core::placement::{DeactivationReason, Rendezvous};
@@ -231,15 +231,32 @@ impl History {
         let mut out = Outbox::new();
         self.nodes[member].directory.handle_internal(self.now, input.into(), &mut out);
         let is_alive = self.nodes[member].status != Status::Gone;
-        for effect in out.drain_effects().filter(|_| is_alive) {
+        for effect in out.drain_effects().filter(|effect| is_alive || matches!(effect, InternalEffect::AnswerFetch(..)))
+        {
             self.perform(member, effect);
         }
-        for event in out.drain_events().filter(|event| is_alive || matches!(event, InternalEvent::AnswerFetch(..))) {
+        for event in out.drain_events().filter(|_| is_alive) {
             self.handle(member, event);
         }
     }
 
-    fn perform(&mut self, member: usize, effect: Effect) {
+    fn perform(&mut self, member: usize, effect: InternalEffect) {
+        match effect {
+            InternalEffect::Public(effect) => self.perform_public(member, effect),
+            InternalEffect::Fetch { holder, released } => {
+                let request = self.request_of(member);
+                self.nodes[member].fetches.insert(request, number_of(holder));
+                self.send(number_of(holder), Message::Fetch(request, released));
+                self.schedule(FETCH_TIMEOUT, member, Message::Fetched(request, None));
+            }
+            InternalEffect::AnswerFetch(request, reply) => {
+                self.send(self.askers[&request], Message::Fetched(request, reply));
+            }
+            InternalEffect::RequestDrain { .. } | InternalEffect::Expedite(..) => {}
+        }
+    }
+
+    fn perform_public(&mut self, member: usize, effect: Effect) {
         let id = self.id(member);
         let clock = self.nodes[member].directory.clock();
         match effect {
@@ -272,15 +289,6 @@ impl History {
 
     fn handle(&mut self, member: usize, event: InternalEvent) {
         match event {
-            InternalEvent::Fetch { holder, released } => {
-                let request = self.request_of(member);
-                self.nodes[member].fetches.insert(request, number_of(holder));
-                self.send(number_of(holder), Message::Fetch(request, released));
-                self.schedule(FETCH_TIMEOUT, member, Message::Fetched(request, None));
-            }
-            InternalEvent::AnswerFetch(request, reply) => {
-                self.send(self.askers[&request], Message::Fetched(request, reply));
-            }
             InternalEvent::ParcelDropped { identity, cause, .. } => {
                 assert_eq!(cause, DropCause::NoOwner, "seed {}, {identity}", self.seed);
                 self.oracles[identity.identity.parse::<usize>().unwrap()].must_survive = false;
