@@ -15,6 +15,8 @@ extern crate alloc;
 pub mod admission;
 pub mod alarm;
 #[doc(hidden)]
+pub mod backoff;
+#[doc(hidden)]
 pub mod departure;
 pub mod gossip;
 #[doc(hidden)]

@@ -47,6 +47,7 @@ pub use crate::placement::Unresolved;
 pub use budget::RetryBudget;
 pub use reason::NotDeliveredReason;
 
+use crate::backoff::Backoff;
 use crate::time::Timestamp;
 use reason::RetryStrategy;
 
@@ -91,8 +92,7 @@ impl RetryPolicy {
     /// The backoff after `failed` attempts, drawn uniformly from the upper half of a ceiling that doubles up to `max`;
     /// `None` if the deadline comes first.
     pub(crate) fn wait(&self, failed: u32, remaining: Duration, random: u64) -> Option<Duration> {
-        let doubled = self.min.saturating_mul(1_u32.checked_shl(failed).unwrap_or(u32::MAX));
-        let ceiling = doubled.min(self.max);
+        let ceiling = Backoff::new(self.min, self.max).delay(failed);
         let least = (ceiling / 2).max(self.min);
         if remaining <= least {
             return None;

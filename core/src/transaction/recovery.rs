@@ -18,6 +18,7 @@
 
 use alloc::boxed::Box;
 use alloc::format;
+use core::time::Duration;
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
@@ -27,6 +28,7 @@ use super::snapshot::Snapshot;
 use super::stored::commit::{RowChange, Write};
 use super::stored::format::{StoredAnswer, encoded};
 use super::stored::keys::{self, Table};
+use crate::backoff::Backoff;
 use crate::work::retry::jitter;
 
 /// What the key of a receipt has in place of a method. That of a part also has it in place of a kind.
@@ -36,8 +38,7 @@ pub const RECEIPT: &str = "gristmill/receipt";
 pub const RECEIPT_LIFETIME: u64 = 24 * 60 * 60 * 1_000;
 
 /// The bounds of the backoff after a failed attempt, in milliseconds. Turns fail or wait meanwhile, so it is short.
-const MIN_BACKOFF: u64 = 50;
-const MAX_BACKOFF: u64 = 2_000;
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
 /// A commit that follows a successful one within this many milliseconds is pipelined.
 const BURST_GAP: u64 = 250;
@@ -231,7 +232,7 @@ impl<E> Recovery<E> {
 
     /// The delay before the next attempt.
     pub(crate) fn backoff(&mut self, random: u64) -> u64 {
-        let Some(failure) = &mut self.failure else { return MIN_BACKOFF };
+        let Some(failure) = &mut self.failure else { return BACKOFF.delay_millis(0) };
         failure.attempts = failure.attempts.saturating_add(1);
         backoff(failure.attempts, random)
     }
@@ -284,6 +285,6 @@ impl Receipt {
 
 /// The delay after this many failed attempts of a commit.
 pub(crate) fn backoff(attempts: u32, random: u64) -> u64 {
-    let half = (MIN_BACKOFF << attempts.min(16)).min(MAX_BACKOFF) / 2;
+    let half = BACKOFF.delay_millis(attempts) / 2;
     half + jitter(&random.to_be_bytes(), attempts, half)
 }

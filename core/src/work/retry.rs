@@ -7,7 +7,11 @@
 //! lengthens a backoff, by up to half, so that a step which gives up after a few failures does not do so sooner.
 //! From the tenth failure on, the backoff is between two thirds of [`MAX_BACKOFF`] and all of it.
 
+use core::time::Duration;
+
 use gristmill_messages::StableHasher;
+
+use crate::backoff::Backoff;
 
 /// The backoff after the first failure, and the shortest one.
 pub const MIN_BACKOFF: u64 = 1_000;
@@ -34,7 +38,8 @@ pub fn backoff(id: &[u8], failures: u32) -> u64 {
 /// The lower bound of [`backoff`]. It doubles with each failure, and leaves room for the jitter.
 #[must_use]
 pub fn shortest_backoff(failures: u32) -> u64 {
-    (MIN_BACKOFF << failures.saturating_sub(1).min(16)).min(MAX_BACKOFF * 2 / 3)
+    let backoff = Backoff::new(Duration::from_millis(MIN_BACKOFF), Duration::from_millis(MAX_BACKOFF * 2 / 3));
+    backoff.delay_millis(failures.saturating_sub(1))
 }
 
 /// A lower bound for the sum of the backoffs after this many failures. It is exact for the first hour.

@@ -6,6 +6,7 @@ use std::{fmt, io};
 
 use arc_swap::ArcSwapOption;
 use futures_util::FutureExt as _;
+use gristmill_core::backoff::Backoff;
 use gristmill_core::membership::links::LaneActivity;
 use gristmill_core::{Address, Member};
 use gristmill_messages::MemberId;
@@ -25,8 +26,7 @@ use crate::runtime::tasks::spawn_boxed_on;
 const REFUSAL_TTL: Duration = Duration::from_millis(500);
 
 /// The reconnect backoff is random, up to a limit that doubles from the initial to the maximum value.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(10);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 
 /// A peer and its connections, which senders read directly.
 pub(crate) struct Endpoint {
@@ -394,7 +394,7 @@ impl Endpoint {
 
 /// The upper limit of the next backoff, given the number of earlier failures.
 fn backoff_limit(failures: u32) -> Duration {
-    MAX_BACKOFF.min(INITIAL_BACKOFF.saturating_mul(2_u32.saturating_pow(failures)))
+    BACKOFF.delay(failures)
 }
 
 fn pick<T>([data, control]: [T; 2], lane: Lane) -> T {

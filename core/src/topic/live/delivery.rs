@@ -9,6 +9,7 @@ use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
 use super::format::{Context, Publication, Report};
+use crate::backoff::Backoff;
 use crate::topic::log::{Entry, LiveNumber, Outcome, Published, Subscription};
 
 /// The maximum number of calls in flight to one grain.
@@ -18,8 +19,7 @@ const MAX_WINDOW: u32 = 128;
 const TARGET_DURATION: Duration = Duration::from_millis(500);
 
 /// The backoff after a delivery without progress, which doubles up to the maximum.
-const MIN_BACKOFF: Duration = Duration::from_millis(25);
-const MAX_BACKOFF: Duration = Duration::from_millis(800);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(800));
 
 /// What the driver of a topic has to do.
 #[derive(Debug, Default)]
@@ -114,7 +114,7 @@ impl Delivery {
     #[must_use]
     pub fn backoff(&self, report: &Report) -> Option<Duration> {
         let is_stalled = report.passed == self.unsent.passed && !report.is_unsubscribed;
-        is_stalled.then(|| MIN_BACKOFF.saturating_mul(2_u32.saturating_pow(self.stalls)).min(MAX_BACKOFF))
+        is_stalled.then(|| BACKOFF.delay(self.stalls))
     }
 
     fn next_window(&self, passed: usize, duration: Duration) -> u32 {

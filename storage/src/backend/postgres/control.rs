@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use gristmill_core::backoff::Backoff;
 use gristmill_messages::ClusterIdentity;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
@@ -79,7 +80,8 @@ impl Control {
 
     async fn run(&self, operation: &Operation) -> Response {
         let budget = Budget::current();
-        let mut backoff = Duration::from_millis(5);
+        const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), RECONNECT_BACKOFF);
+        let mut backoff = BACKOFF.delay(0);
         loop {
             let reply = timeout_at(budget.deadline, self.send(operation)).await.ok().flatten();
             let fault = match reply {
@@ -97,7 +99,7 @@ impl Control {
                 return Err(StorageError::Unavailable(error));
             }
             sleep(backoff).await;
-            backoff = (backoff * 2).min(RECONNECT_BACKOFF);
+            backoff = BACKOFF.after(backoff);
         }
     }
 

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use gristmill_core::backoff::Backoff;
 use gristmill_messages::logging;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
@@ -46,7 +47,8 @@ impl Database {
         let budget = Budget::current();
         let work = Arc::new(work);
 
-        let mut backoff = Duration::from_millis(5);
+        const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(250));
+        let mut backoff = BACKOFF.delay(0);
         let mut suspicion = Suspicion::default();
         loop {
             let lease = self.connections.get(demand, budget).await.map_err(StorageError::Unavailable)?;
@@ -71,7 +73,7 @@ impl Database {
                 return Err(StorageError::Unavailable(error));
             }
             sleep(backoff).await;
-            backoff = (backoff * 2).min(Duration::from_millis(250));
+            backoff = BACKOFF.after(backoff);
         }
     }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use gristmill_core::backoff::Backoff;
 use gristmill_core::topic::live::Publication;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -32,8 +33,7 @@ const MAX_BYTES: usize = 256 * 1024;
 const MAX_CAPACITY: usize = 1 << 20;
 
 /// The backoff after the first failure of a batch, which doubles up to the maximum.
-const FIRST_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
 /// Publishes messages to a [`Topic`] in batches, in the order in which they were sent.
 ///
@@ -276,7 +276,7 @@ async fn publish(
     // Decided once, because neither way recognizes a duplicate from the other.
     let is_live = topic.is_live(cluster.node());
     let key = random();
-    let mut backoff = FIRST_BACKOFF;
+    let mut backoff = BACKOFF.delay(0);
     loop {
         let messages = batch.iter().map(|queued| queued.message.clone()).collect();
         let result = if is_live {
@@ -292,7 +292,7 @@ async fn publish(
             return Err(error);
         }
         sleep(backoff).await;
-        backoff = (backoff * 2).min(MAX_BACKOFF);
+        backoff = BACKOFF.after(backoff);
     }
 }
 
