@@ -290,7 +290,7 @@ impl GrainContext {
         let node = self.cluster.instance();
         loop {
             tokio::time::sleep(node.config.timing.sweep).await;
-            if lock(&self.background).ended || node.departure.has_begun() || self.has_tasks() {
+            if lock(&self.background).ended || node.departure.has_stopped_serving() || self.has_tasks() {
                 return;
             }
             node.telemetry.statistics.unhandled.prolong(&self.identity.kind, "");

@@ -6,10 +6,11 @@
 //! # Rules
 //! 1. The first cause stays. Stages only advance, and deadlines only become earlier.
 //! 2. A graceful departure passes the stages in order. An eviction, a storage conflict or an immediate shutdown skips
-//!    to [`Stage::Stopping`], also in the middle of a graceful departure, and [halts](Effect::Halt) the grains.
+//!    to [`Stage::Stopping`], also in the middle of a graceful departure, and [halts](Effect::Halt) the grains. The
+//!    member then releases nothing, so the others remove it as after a crash.
 //! 3. A graceful shutdown during a drain or a withdrawal only shortens the deadlines, and cancels the rejoin.
-//! 4. A member that is evicted during a drain or a withdrawal still rejoins. After a shutdown or a storage conflict,
-//!    nothing does.
+//! 4. A member that is evicted during a drain or a withdrawal still rejoins. Nothing does after a shutdown, or
+//!    after a storage conflict that has halted the grains.
 //!
 //! Grains get these causes, whose consequences are in [`deactivation`]:
 //!
@@ -122,7 +123,7 @@ pub enum Stage {
     Rejoining,
     /// No instance follows. The calls that a drain or a withdrawal has let continue get the rest of the grace period.
     Exiting,
-    /// Nothing is left to wait for.
+    /// Those calls have ended, or have no time left.
     Ended,
 }
 
@@ -220,6 +221,7 @@ pub struct Departure {
     config: Config,
     cause: Option<Cause>,
     next: Option<Next>,
+    exit_cause: Option<Cause>,
     hosts: bool,
     stage: Stage,
     stage_deadline: Timestamp,
@@ -238,6 +240,7 @@ impl Departure {
             config,
             cause: None,
             next: None,
+            exit_cause: None,
             hosts,
             stage: Stage::Serving,
             stage_deadline: NEVER,
@@ -316,6 +319,7 @@ impl Departure {
             Cause::Eviction => {
                 self.interrupt(deactivation::Cause::Fenced, out);
                 if exits {
+                    self.exit_cause = Some(cause);
                     self.exit_by(now, now, out);
                 }
             }
@@ -323,6 +327,7 @@ impl Departure {
             Cause::StorageConflict if self.stage >= Stage::Stopping => {}
             Cause::StorageConflict => {
                 self.interrupt(deactivation::Cause::StorageConflict, out);
+                self.exit_cause = Some(cause);
                 self.exit_by(now, now, out);
             }
         }
@@ -384,8 +389,8 @@ impl Departure {
             Stage::Releasing => Stage::Stopping,
             Stage::Stopping if exits => Stage::Exiting,
             Stage::Stopping => Stage::Rejoining,
-            Stage::Exiting => Stage::Ended,
-            Stage::Serving | Stage::Rejoining | Stage::Ended => self.stage,
+            Stage::Exiting | Stage::Ended => Stage::Ended,
+            Stage::Serving | Stage::Rejoining => self.stage,
         }
     }
 
@@ -411,6 +416,7 @@ impl Departure {
             Stage::ReportingDeliveries => self.end(Activity::Deliveries),
             // Not earlier: grains make calls while they deactivate, and those of their tasks look like the application's.
             Stage::AwaitingCalls | Stage::Exiting => {
+                self.end(Activity::Serving);
                 self.end(Activity::Streams);
                 self.end(Activity::Calls);
             }
@@ -517,6 +523,12 @@ impl Departure {
     #[must_use]
     pub const fn cause(&self) -> Option<Cause> {
         self.cause
+    }
+
+    /// The cause that has made the node exit, or cut its shutdown short, although the program has not asked for that.
+    #[must_use]
+    pub const fn exit_cause(&self) -> Option<Cause> {
+        self.exit_cause
     }
 
     /// Why this member withdraws, or why this client follows one.

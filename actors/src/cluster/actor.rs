@@ -240,8 +240,8 @@ impl ClusterState {
 impl RootState {
     /// Warns if ractor's `stop` or `drain` is about to cut grains off, and the program has not chosen that.
     fn warn_of_abrupt_stop(&self) {
-        let is_halted = self.context.node().departure.state().stage() > Stage::Draining;
-        if self.on_stop.is_some() || is_halted {
+        let have_grains_ended = self.context.node().departure.state().stage() > Stage::Draining;
+        if self.on_stop.is_some() || have_grains_ended {
             return;
         }
         let activations = &self.context.node().activations;
@@ -306,6 +306,8 @@ impl RootState {
         let next = match task.await.unwrap_or(Departed::Exited(Err(ShutdownError::Aborted))) {
             Departed::Rejoined(next) => next,
             Departed::Exited(how) => {
+                // After a panic of the task, callers would otherwise wait for a rejoin.
+                previous.depart(Cause::ImmediateShutdown);
                 self.phase = NodePhase::Stopped(how);
                 return myself.stop(None);
             }

@@ -18,7 +18,6 @@ use tokio::time::sleep;
 use crate::cluster::config::ClusterConfig;
 use crate::cluster::instance::{Instance, LeaveOutcome, run_stage};
 use crate::cluster::{ClusterMessage, ShutdownError, StartError};
-use crate::node::settings::OnEviction;
 use crate::node::{Node, Role};
 use crate::system::admin::request::command::may_drain;
 use crate::telemetry::event::FenceReason;
@@ -38,7 +37,7 @@ pub(super) async fn depart(root: ActorRef<ClusterMessage>, instance: Box<Instanc
     match cause {
         Cause::Command { grace, .. } => rejoin.after_command(instance, grace).await,
         Cause::Withdrawal(fault) => rejoin.after_withdrawal(instance, fault).await,
-        Cause::Eviction if member.config.on_eviction == OnEviction::Rejoin => rejoin.after_eviction(instance).await,
+        Cause::Eviction if member.departure.state().exit_cause().is_none() => rejoin.after_eviction(instance).await,
         Cause::Eviction | Cause::StorageConflict | Cause::Shutdown(_) | Cause::ImmediateShutdown => {
             exit(instance).await
         }
@@ -48,13 +47,16 @@ pub(super) async fn depart(root: ActorRef<ClusterMessage>, instance: Box<Instanc
 async fn exit(mut instance: Box<Instance>) -> Departed {
     let left = instance.leave().await.result();
     let stopped = instance.stop().await;
-    let node = &instance.node;
-    let fenced = node.departure.fenced().map_or(Ok(()), |reason| Err(ShutdownError::Fenced(reason.clone())));
-    Departed::Exited(fenced.and(check_storage_conflict(node)).and(left).and(stopped))
+    Departed::Exited(check_exit_cause(&instance.node).and(left).and(stopped))
 }
 
-fn check_storage_conflict(node: &Node) -> Result<(), ShutdownError> {
-    node.departure.storage_users().map_or(Ok(()), |by| Err(ShutdownError::StorageInUse { by: by.clone() }))
+fn check_exit_cause(Node { departure, .. }: &Node) -> Result<(), ShutdownError> {
+    let error = departure.state().exit_cause().and_then(|cause| match cause {
+        Cause::Eviction => departure.fenced().cloned().map(ShutdownError::Fenced),
+        Cause::StorageConflict => departure.storage_users().cloned().map(|by| ShutdownError::StorageInUse { by }),
+        Cause::Shutdown(_) | Cause::ImmediateShutdown | Cause::Command { .. } | Cause::Withdrawal(_) => None,
+    });
+    error.map_or(Ok(()), Err)
 }
 
 struct Rejoin {
@@ -110,7 +112,7 @@ impl Rejoin {
         last.node.depart(Cause::Shutdown(Duration::MAX));
         run_stage(&self.member, Stage::Exiting, last.await_calls()).await;
         let stopped = last.stop().await;
-        Departed::Exited(check_storage_conflict(&self.member).and(left).and(stopped))
+        Departed::Exited(check_exit_cause(&self.member).and(left).and(stopped))
     }
 
     async fn unless_cancelled<F: Future>(&self, work: F) -> Option<F::Output> {
@@ -162,8 +164,8 @@ impl Rejoin {
 
 /// Stops everything but the outbound connections.
 async fn leave_and_free_port(instance: &mut Instance) -> LeaveOutcome {
-    let LeaveOutcome { report, stopped } = instance.leave().await;
-    LeaveOutcome { report, stopped: stopped.and(instance.free_port().await) }
+    let LeaveOutcome { report, left, stopped } = instance.leave().await;
+    LeaveOutcome { report, left, stopped: stopped.and(instance.free_port().await) }
 }
 
 fn record_drain(node: &Node, grains: usize, outcome: &LeaveOutcome) {

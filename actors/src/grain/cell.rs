@@ -40,7 +40,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use gristmill_core::placement::deactivation::{Cause, Ending, Phase, Start};
+use gristmill_core::placement::deactivation::{Cause, Ending, Start};
 use gristmill_core::placement::memory::{MemoryUse, Reclaim};
 use gristmill_core::placement::{DeactivationReason, Unresolved};
 use gristmill_core::request::{Failure, NotDeliveredReason};
@@ -50,7 +50,7 @@ use tokio::time::Instant;
 use self::mailbox::{CancellationScan, WorkBatch, expire};
 use crate::call::{ActivationHandle, ActivationStatus, Envelope, GrainError, Refused};
 use crate::grain::GrainContext;
-use crate::grain::deactivation::AtomicPhase;
+use crate::grain::deactivation::SharedEnding;
 use crate::grain::settings::KindSettings;
 use crate::runtime::sync::lock;
 use crate::telemetry::statistics::{DroppedCalls, LONG_RUNNING, RunningWork, StorageMonitor};
@@ -78,8 +78,8 @@ pub(super) trait AnyGrain: Any + Send {
 #[repr(C)]
 pub(super) struct Cell {
     inner: Mutex<CellState>,
-    /// Once it is [`Phase::Stopped`], the task exits at its next poll.
-    phase: AtomicPhase,
+    /// Its phase changes only under `inner`. Once it is [`Phase::Aborted`], the task exits at its next poll.
+    ending: SharedEnding,
     /// The next poll of user code checks for a [`deadlock`].
     checks_deadlock: AtomicBool,
     this: Weak<Self>,
@@ -103,7 +103,6 @@ struct CellState {
     /// The task is waiting for [`admission`], and is to be woken by a message or a drain.
     awaits_admission: bool,
     activated: bool,
-    ending: Ending,
     /// The time at which the placement actor next checks for expired calls.
     expires: Option<Instant>,
     /// The number of tasks since the grain was last idle; see [`MAX_BURSTS`]. Zero only while it is idle.
@@ -127,7 +126,7 @@ pub(super) enum TaskExit {
     Cold,
     /// The activation has ended.
     Deactivated(Cause),
-    /// The task was cancelled, by a cause with [`Phase::Stopped`] or together with its runtime.
+    /// The task was cancelled, by a cause with [`Phase::Aborted`] or together with its runtime.
     Cancelled,
     /// The activation failed.
     NotActivated(Unresolved),
@@ -136,7 +135,7 @@ pub(super) enum TaskExit {
 impl Cell {
     /// Creates a cell. Activation starts on [`begin`](ActivationHandle::begin) or with the first message.
     pub(super) fn new(settings: Arc<KindSettings>, context: GrainContext, make: GrainFactory) -> Arc<Self> {
-        let ending = Ending::new(settings.is_local);
+        let ending = SharedEnding::new(settings.is_local);
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
             context,
@@ -151,14 +150,13 @@ impl Cell {
                 parked: false,
                 awaits_admission: false,
                 activated: false,
-                ending,
                 expires: None,
                 bursts: 0,
                 idle_sweeps: 0,
                 is_in_use: true,
                 reclaim_sweeps: 0,
             }),
-            phase: AtomicPhase::new(),
+            ending,
             checks_deadlock: AtomicBool::new(false),
         })
     }
@@ -234,7 +232,7 @@ impl Cell {
         }
         self.mark_if_self_sent(&mut envelope);
         let mut inner = self.lock();
-        if self.has_reached(Phase::Closed) {
+        if self.is_closed() {
             drop(inner);
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         }
@@ -294,14 +292,6 @@ fn unpark(mut inner: MutexGuard<'_, CellState>) {
 }
 
 impl CellState {
-    fn is_closed(&self) -> bool {
-        self.ending.phase() >= Phase::Closed
-    }
-
-    fn may_begin_turn(&self) -> bool {
-        self.ending.phase() < Phase::LastTurn
-    }
-
     fn is_busy(&self) -> bool {
         self.cold.is_none() && !self.parked && self.bursts > 0
     }
@@ -345,7 +335,7 @@ impl ActivationHandle for Cell {
     }
 
     fn ending(&self) -> Ending {
-        self.lock().ending
+        self.ending.get()
     }
 
     fn memory_use(&self) -> MemoryUse {
@@ -409,7 +399,7 @@ impl ActivationHandle for Cell {
         let mut inner = self.lock();
         let is_busy = inner.is_busy() || awaits_permit;
         // A long turn is not idle, unless it is a tick. The grain is then deactivated before the next one.
-        let is_in_use = inner.is_busy() && (inner.is_in_use || inner.is_closed()) || awaits_permit;
+        let is_in_use = inner.is_busy() && (inner.is_in_use || self.is_closed()) || awaits_permit;
         inner.idle_sweeps = if is_in_use || awaits_backend { 0 } else { inner.idle_sweeps.saturating_add(1) };
         inner.reclaim_sweeps = inner.reclaim_sweeps.saturating_sub(1);
         if is_busy {

@@ -1,34 +1,47 @@
 //! What cells and hosted actors share to carry out [the end](gristmill_core::placement::deactivation) of an activation.
 
 use std::fmt::Display;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use gristmill_core::placement::deactivation::{Ending, HookProgress, Phase};
+use gristmill_core::placement::deactivation::{Cause, Ending, HookProgress, Phase};
 
 use super::GrainContext;
+use crate::runtime::sync::lock;
 use crate::telemetry::losses::Loss;
 
-/// A copy of [`Ending::phase`] that can be read without a lock. It is written under the lock of the original.
+/// No other lock is taken under this one, because a grain asks to stop while its driver or its mailbox is locked.
 #[derive(Debug)]
-pub(super) struct AtomicPhase(AtomicU8);
+pub(super) struct SharedEnding {
+    state: Mutex<Ending>,
+    /// [`Ending::phase`], which each message reads.
+    phase: AtomicU8,
+}
 
-impl AtomicPhase {
-    pub(super) const fn new() -> Self {
-        Self(AtomicU8::new(Phase::Serving as u8))
+impl SharedEnding {
+    pub(super) fn new(is_local: bool) -> Self {
+        Self { state: Mutex::new(Ending::new(is_local)), phase: AtomicU8::new(Phase::Serving as u8) }
     }
 
-    pub(super) fn advance(&self, to: Phase) {
-        self.0.fetch_max(to as u8, Ordering::Release);
+    pub(super) fn get(&self) -> Ending {
+        *lock(&self.state)
+    }
+
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut Ending) -> T) -> T {
+        let mut state = lock(&self.state);
+        let output = change(&mut state);
+        self.phase.store(state.phase() as u8, Ordering::Release);
+        output
     }
 
     #[inline]
     pub(super) fn has_reached(&self, phase: Phase) -> bool {
-        self.0.load(Ordering::Acquire) >= phase as u8
+        self.phase.load(Ordering::Acquire) >= phase as u8
     }
 }
 
 impl GrainContext {
-    /// `None` once the activation is gone. It takes the lock of the cell.
+    /// `None` once the activation is gone.
     pub(super) fn ending(&self) -> Option<Ending> {
         self.cluster.activation_handle(self.activation).map(|handle| handle.ending())
     }
@@ -42,6 +55,7 @@ impl GrainContext {
         let Some(cause) = ending.cause() else { return };
         match ending.hook() {
             HookProgress::NotDue | HookProgress::Finished => {}
+            HookProgress::Due if cause == Cause::Panicked => self.report_loss(Loss::HookAfterPanic, &cause),
             HookProgress::Due => self.report_loss(Loss::SkippedHook, &cause),
             HookProgress::Running => self.report_loss(Loss::FailedHook, &format_args!("it was cut off: {cause}")),
         }

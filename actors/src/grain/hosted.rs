@@ -31,7 +31,7 @@ use crate::call::{
     ActivationHandle, ActivationStatus, Call, Ended, Envelope, ErrorCode, GrainError, Refused, Reply, ReplyTo,
 };
 use crate::grain::GrainContext;
-use crate::grain::deactivation::AtomicPhase;
+use crate::grain::deactivation::SharedEnding;
 use crate::grain::settings::KindSettings;
 use crate::node::InternalCaller;
 use crate::request::serve_backlog;
@@ -79,7 +79,7 @@ struct MailboxState {
     waiting: AtomicUsize,
     /// The total number of messages admitted.
     taken: AtomicU64,
-    ending: Arc<SharedEnding>,
+    ending: Arc<ActorEnding>,
     left: SharedUnhandled,
     context: Arc<GrainContext>,
 }
@@ -198,18 +198,16 @@ type Cast = fn(&HostedHandle, HostedCall);
 ///
 /// Lock order: `admission`, then `state`.
 #[derive(Debug)]
-struct SharedEnding {
-    state: Mutex<Ending>,
-    phase: AtomicPhase,
+struct ActorEnding {
+    state: SharedEnding,
     /// Held from the admission of a message until it is in the mailbox. Stopping waits for this lock, because a message
     /// that missed the mailbox would reach the next activation after later messages.
     admission: Mutex<()>,
 }
 
-impl SharedEnding {
+impl ActorEnding {
     fn new(settings: &KindSettings) -> Arc<Self> {
-        let state = Mutex::new(Ending::new(settings.is_local));
-        Arc::new(Self { state, phase: AtomicPhase::new(), admission: Mutex::default() })
+        Arc::new(Self { state: SharedEnding::new(settings.is_local), admission: Mutex::default() })
     }
 
     /// Returns `None` if the mailbox is closed.
@@ -219,22 +217,22 @@ impl SharedEnding {
     }
 
     fn has_begun(&self) -> bool {
-        self.phase.has_reached(Phase::Closed)
+        self.state.has_reached(Phase::Closed)
     }
 
     fn get(&self) -> Ending {
-        *lock(&self.state)
+        self.state.get()
     }
 
     fn end(&self, cause: Cause, start: Start) {
-        let _admission = lock(&self.admission);
+        // The conversion of a message may ask the grain to stop, while that message is being admitted.
+        let closes = cause.rule().phase > Phase::Serving || start == Start::Now;
+        let _admission = closes.then(|| lock(&self.admission));
         self.end_during_admission(cause, start);
     }
 
     fn end_during_admission(&self, cause: Cause, start: Start) {
-        let mut state = lock(&self.state);
-        state.end(cause, start);
-        self.phase.advance(state.phase());
+        self.state.update(|ending| ending.end(cause, start));
     }
 }
 
@@ -245,7 +243,7 @@ impl HostedHandle {
         A::Msg: From<HostedCall>,
     {
         let context = Arc::new(context);
-        let ending = SharedEnding::new(&settings);
+        let ending = ActorEnding::new(&settings);
         let activity = Arc::<Activity>::default();
         // The caller may be on another runtime.
         let _on_the_nodes_runtime = context.cluster.node().runtime.enter();
@@ -270,7 +268,7 @@ impl HostedHandle {
         started: JoinHandle<Result<JoinHandle<()>, SpawnErr>>,
         settings: Arc<KindSettings>,
         context: Arc<GrainContext>,
-        ending: Arc<SharedEnding>,
+        ending: Arc<ActorEnding>,
         activity: Arc<Activity>,
     ) -> Arc<Self> {
         let unhandled = Unhandled { actor: actor.clone(), messages: BTreeMap::new() };
@@ -373,7 +371,7 @@ impl ActivationHandle for HostedHandle {
 
     fn end(&self, cause: Cause, start: Start) {
         self.mailbox.ending.end(cause, start);
-        if cause.rule().phase == Phase::Stopped {
+        if cause.rule().phase == Phase::Aborted {
             self.actor.kill();
         }
         if start == Start::Now && self.actor.drain().is_err() {
@@ -425,7 +423,7 @@ async fn hold_marker(marker: Envelope, mailbox: Mailbox, activity: Arc<Activity>
 async fn report_lifecycle(
     started: JoinHandle<Result<JoinHandle<()>, SpawnErr>>,
     context: Arc<GrainContext>,
-    ending: Arc<SharedEnding>,
+    ending: Arc<ActorEnding>,
     left: SharedUnhandled,
 ) {
     let cluster = &context.cluster;
@@ -437,7 +435,7 @@ async fn report_lifecycle(
             // Ractor catches panics, so an actor that panics exits like any other.
             context.report_task_end(running.await);
             // Ractor tells only a supervisor of a kill. Any other exit has a cause already, or has run `post_stop`.
-            if !ending.phase.has_reached(Phase::LastTurn) && ending.get().hook() != HookProgress::Finished {
+            if !ending.state.has_reached(Phase::LastTurn) && ending.get().hook() != HookProgress::Finished {
                 ending.end(Cause::Killed, Start::Now);
             }
             Ended::Deactivated(context.activation, ending.get().reason())
@@ -492,7 +490,7 @@ struct GuardedActor<A> {
     actor: A,
     context: Arc<GrainContext>,
     settings: Arc<KindSettings>,
-    ending: Arc<SharedEnding>,
+    ending: Arc<ActorEnding>,
     activity: Arc<Activity>,
 }
 
@@ -506,7 +504,7 @@ async fn with_timeout<T>(
 }
 
 /// Detects a kill during `post_start`, after which ractor drops the mailbox before it changes the status.
-struct EndOnDrop<'a>(Option<&'a SharedEnding>);
+struct EndOnDrop<'a>(Option<&'a ActorEnding>);
 
 impl Drop for EndOnDrop<'_> {
     fn drop(&mut self) {
@@ -523,7 +521,7 @@ struct HandlerTimeout(Duration);
 /// Reports the failure of a handler, and resumes its panic.
 fn end_handler(
     context: &GrainContext,
-    ending: &SharedEnding,
+    ending: &ActorEnding,
     handler: &str,
     done: std::thread::Result<Result<(), ActorProcessingErr>>,
 ) -> Result<(), ActorProcessingErr> {
@@ -545,7 +543,7 @@ impl<A: Actor> GuardedActor<A> {
         turn: impl Future<Output = Result<(), ActorProcessingErr>> + Send,
     ) -> Result<(), ActorProcessingErr> {
         self.context.cluster.lease().held().await;
-        if self.ending.phase.has_reached(Phase::LastTurn) {
+        if self.ending.state.has_reached(Phase::LastTurn) {
             // Dropping the handler drops its message, which returns a call to its sender.
             return Ok(());
         }
@@ -567,7 +565,7 @@ impl<A: Actor> Actor for GuardedActor<A> {
     ) -> Result<A::State, ActorProcessingErr> {
         self.context.cluster.lease().held().await;
         if self.settings.has_on_deactivate {
-            lock(&self.ending.state).require_hook();
+            self.ending.state.update(Ending::require_hook);
         }
         let start = InternalCaller::HostedActor.scope(self.actor.pre_start(myself, arguments));
         let state = with_timeout(self.settings.activation_timeout, start).await?;
@@ -586,11 +584,11 @@ impl<A: Actor> Actor for GuardedActor<A> {
     async fn post_stop(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> Result<(), ActorProcessingErr> {
         self.ending.end(Cause::Stopped, Start::Now);
         self.watch("post_stop", async {
-            if !lock(&self.ending.state).begin_hook() {
+            if !self.ending.state.update(Ending::begin_hook) {
                 return Ok(());
             }
             let done = AssertUnwindSafe(self.actor.post_stop(myself, state)).catch_unwind().await;
-            lock(&self.ending.state).finish_hook();
+            self.ending.state.update(Ending::finish_hook);
             match &done {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => self.context.report_loss(Loss::FailedHook, error),

@@ -137,7 +137,7 @@ impl ClusterContext {
             let withdrawal = node.departure.withdrawal();
             return Err(withdrawal.map_or(Unhealthy::Returning, |it| Unhealthy::Withdrawn(it.explanation())));
         }
-        if node.departure.has_begun() {
+        if node.departure.has_stopped_serving() {
             return Err(Unhealthy::NotRunning);
         }
         node.isolated().map_or(Ok(()), |reason| Err(Unhealthy::Isolated(String::clone(&reason))))
@@ -228,7 +228,8 @@ impl ClusterContext {
         let node = self.node();
         let is_elsewhere = Handle::try_current().is_ok_and(|current| current.id() != node.runtime.id());
         // A current-thread runtime runs its tasks only inside `block_on`.
-        let may_enter = node.runtime.runtime_flavor() == RuntimeFlavor::MultiThread && !node.departure.has_begun();
+        let may_enter =
+            node.runtime.runtime_flavor() == RuntimeFlavor::MultiThread && !node.departure.has_stopped_serving();
         Some(if is_elsewhere && may_enter { storage.on_runtime(&node.runtime) } else { storage.clone() })
     }
 

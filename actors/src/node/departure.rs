@@ -19,7 +19,7 @@ use crate::runtime::sync::lock;
 use crate::telemetry::event::FenceReason;
 use crate::telemetry::statistics::Withdrawal;
 
-/// The state machine, and the texts that explain its causes.
+/// The state machine, and the details of its causes.
 pub(crate) struct SharedDeparture {
     machine: watch::Sender<Departure>,
     /// Held from an input until its effects are performed. They may read `machine`.
@@ -90,9 +90,8 @@ impl SharedDeparture {
         }
     }
 
-    /// Whether this instance leaves or has stopped.
     #[inline]
-    pub(crate) fn has_begun(&self) -> bool {
+    pub(crate) fn has_stopped_serving(&self) -> bool {
         self.has_ended(Activity::Serving)
     }
 

@@ -66,7 +66,8 @@ impl Hosting {
 /// The action that a member takes after its eviction.
 ///
 /// A member is evicted when it is on the losing side of a partition, or is declared dead. In either case, its grains
-/// are stopped immediately, without `on_deactivate`. Their unsaved write-behind changes are lost.
+/// are stopped immediately, without `on_deactivate`. Their unsaved write-behind changes are lost. A member that is
+/// evicted during a drain or a withdrawal always rejoins.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum OnEviction {

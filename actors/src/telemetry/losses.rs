@@ -22,6 +22,8 @@ pub(crate) enum Loss {
     Subscriptions,
     FailedHook,
     SkippedHook,
+    /// A skipped hook whose cause has its own warning.
+    HookAfterPanic,
 }
 
 /// How a loss is logged.
@@ -53,6 +55,7 @@ impl Loss {
                 "a topic has stopped, which ends the subscriptions that are not stored",
             ),
             Self::FailedHook => (Deactivations, Warning, "on_deactivate failed"),
+            Self::HookAfterPanic => (Deactivations, Debug, "on_deactivate was skipped"),
             Self::SkippedHook => (Deactivations, ThrottledWarning, "on_deactivate was skipped"),
         }
     }

@@ -99,6 +99,7 @@ impl Member {
             ("a halt ends the jobs", !self.is_halted || after.has_ended(Activity::Jobs)),
             ("a graceful cause skips nothing", !(is_graceful_request && is_in_progress) || after.stage == before.stage),
             ("a shutdown exits", self.must_exit.is_none() || exits),
+            ("only an exit has a cause", after.exit_cause.is_none() || exits),
             ("an exit is final", before.next != Some(Next::Exit) || exits),
             ("only an exit ends the rejoin", exits == after.has_ended(Activity::Rejoining)),
             ("nothing rejoins after an exit", !exits || after.stage != Stage::Rejoining),
@@ -106,7 +107,7 @@ impl Member {
             ("draining grains can call", after.stage > Stage::Draining || !after.has_ended(Activity::Calls)),
             ("no grain is cut off early", !cuts_off || self.now >= after.deadlines.cut_off),
             ("grains drain in time", after.stage >= Stage::Draining || self.now <= after.deadlines.cut_off),
-            ("a shutdown is bounded", self.must_exit.is_none_or(|end| self.now <= end + overrun)),
+            ("the stages with a deadline are bounded", self.must_exit.is_none_or(|end| self.now <= end + overrun)),
         ];
         rules.into_iter().find(|(_, holds)| !holds).map(|(rule, _)| rule)
     }
@@ -213,4 +214,12 @@ fn grace_period_of_a_withdrawal_begins_with_its_driver() {
 #[test]
 fn unlimited_grace_period_does_not_overflow() {
     assert_eq!(Member::in_stage(Cause::Shutdown(Duration::MAX), Stage::Ended).machine.deadlines.end, NEVER);
+}
+
+#[test]
+fn client_of_a_withdrawal_serves_until_a_shutdown() {
+    let mut client = Member::in_stage(Cause::Withdrawal(Fault::Storage), Stage::Rejoining).machine.for_client();
+    assert_eq!(client.ended(), 0);
+    client.handle(Timestamp::ZERO, Input::Depart(SHUTDOWN), &mut Vec::new());
+    assert!(client.has_ended(Activity::Serving) && client.has_ended(Activity::Calls));
 }

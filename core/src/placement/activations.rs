@@ -480,11 +480,10 @@ impl Activations {
     /// The cause of an [`Effect::Stop`] that the last input has emitted.
     #[doc(hidden)]
     #[must_use]
-    pub fn stop_cause(&self, activation: ActivationId) -> Cause {
+    pub const fn stop_cause(&self) -> Cause {
         match self.halted_by {
             Some(cause) => cause,
             None if self.is_ending() => Cause::Abandoned,
-            None if self.drain_reason(activation) == Some(DeactivationReason::OwnershipMoved) => Cause::MoveTimeout,
             None => Cause::DrainTimeout,
         }
     }

@@ -8,6 +8,7 @@
 //! 2. The hook runs, and unsaved state is flushed, only if no cause prevents it.
 //! 3. The first cause that moves or drops the memory decides. [`Memory::Reset`] and [`Memory::Lost`] overrule it.
 //!
+//! A grain whose own turn ends the activation, as by a panic, runs no further turn. It applies that cause as it exits.
 //! [`departure`](crate::departure) decides when a member gives its grains which cause.
 
 #[cfg(test)]
@@ -43,6 +44,9 @@ pub enum Cause {
     /// Its memory may differ from what is stored.
     #[error("a failed commit has ended the activation")]
     CommitFailed,
+    /// It had to be created again after a rollback, and `on_activate` has failed.
+    #[error("the grain could not be reloaded after a rollback")]
+    ReloadFailed,
     /// A turn has panicked, or the handler of a hosted actor has returned an error.
     #[error("the grain has panicked or failed")]
     Panicked,
@@ -55,12 +59,9 @@ pub enum Cause {
     /// The user's code has killed a hosted actor.
     #[error("the actor was killed")]
     Killed,
-    /// Its drain has taken too long, and it has no new owner.
+    /// Its drain has taken too long.
     #[error("the deactivation_timeout has expired")]
     DrainTimeout,
-    /// Its drain has taken too long, and it has a new owner.
-    #[error("the deactivation_timeout has expired")]
-    MoveTimeout,
     /// Its member leaves, and the remaining time is needed to store or move its state.
     #[error("the grace period is ending")]
     CutOff,
@@ -90,7 +91,7 @@ impl Cause {
         use DropCause::{GracePeriod, Halted, Outdated};
         use Hook::{Omitted, Runs, Skipped};
         use Memory::{Dropped, Lost, Moves, Reset};
-        use Phase::{Closed, LastTurn, Serving, Stopped};
+        use Phase::{Aborted, Closed, LastTurn, Serving};
         use Unsaved::{Flushed, GivenUp};
 
         let (phase, hook, memory, unsaved, reason) = match self {
@@ -103,18 +104,18 @@ impl Cause {
             Self::MemberLeaves      => (Closed,   Runs,    Moves,             Flushed, Reason::ShuttingDown),
             Self::Deleted           => (LastTurn, Omitted, Reset,             Flushed, Reason::Stopped),
             Self::CommitFailed      => (LastTurn, Skipped, Dropped,           Flushed, Reason::Stopped),
+            Self::ReloadFailed      => (LastTurn, Skipped, Dropped,           Flushed, Reason::Stopped),
             Self::Panicked          => (LastTurn, Skipped, Reset,             Flushed, Reason::Panicked),
             Self::TurnTimeout       => (LastTurn, Skipped, Dropped,           Flushed, Reason::Unresponsive),
             Self::Discarded         => (LastTurn, Skipped, Lost(Outdated),    Flushed, Reason::Discarded),
-            Self::Killed            => (Stopped,  Skipped, Dropped,           Flushed, Reason::Stopped),
-            Self::DrainTimeout      => (Stopped,  Skipped, Dropped,           Flushed, Reason::Unresponsive),
-            Self::MoveTimeout       => (Stopped,  Skipped, Moves,             Flushed, Reason::Unresponsive),
-            Self::CutOff            => (Stopped,  Skipped, Moves,             Flushed, Reason::Unresponsive),
-            Self::Abandoned         => (Stopped,  Skipped, Lost(GracePeriod), GivenUp, Reason::Unresponsive),
-            Self::Interrupted       => (Stopped,  Skipped, Lost(Halted),      GivenUp, Reason::Unresponsive),
-            Self::Fenced            => (Stopped,  Skipped, Lost(Halted),      GivenUp, Reason::Unresponsive),
-            Self::StorageConflict   => (Stopped,  Skipped, Lost(Halted),      GivenUp, Reason::Unresponsive),
-            Self::ImmediateShutdown => (Stopped,  Omitted, Lost(Halted),      GivenUp, Reason::Unresponsive),
+            Self::Killed            => (Aborted,  Skipped, Dropped,           Flushed, Reason::Stopped),
+            Self::DrainTimeout      => (Aborted,  Skipped, Dropped,           Flushed, Reason::Unresponsive),
+            Self::CutOff            => (Aborted,  Skipped, Moves,             Flushed, Reason::Unresponsive),
+            Self::Abandoned         => (Aborted,  Skipped, Lost(GracePeriod), GivenUp, Reason::Unresponsive),
+            Self::Interrupted       => (Aborted,  Skipped, Lost(Halted),      GivenUp, Reason::Unresponsive),
+            Self::Fenced            => (Aborted,  Skipped, Lost(Halted),      GivenUp, Reason::Unresponsive),
+            Self::StorageConflict   => (Aborted,  Skipped, Lost(Halted),      GivenUp, Reason::Unresponsive),
+            Self::ImmediateShutdown => (Aborted,  Omitted, Lost(Halted),      GivenUp, Reason::Unresponsive),
         };
         Rule { phase, hook, memory, unsaved, reason }
     }
@@ -133,6 +134,11 @@ impl Cause {
             | DeactivationReason::Unresponsive
             | DeactivationReason::Unspecified => Self::Stopped,
         }
+    }
+
+    /// Why the parcels of a member are dropped when it stops all its grains with this cause.
+    pub(crate) const fn drop_cause(self) -> DropCause {
+        if let Memory::Lost(cause) = self.rule().memory { cause } else { DropCause::Halted }
     }
 
     fn severity(self) -> (Phase, Unsaved) {
@@ -160,10 +166,11 @@ pub enum Phase {
     Closed,
     /// It also refuses reads, and deactivates once its mailbox is empty.
     Draining,
-    /// A running turn may finish, but no other begins. The queued messages go to the next activation.
+    /// A running turn may finish, but no other begins. Queued calls go back to their callers, which retry them.
+    /// One-way messages are sent on to the next activation, and are reported as lost if that fails.
     LastTurn,
-    /// A running turn or hook is cancelled at its next await. The queued messages go to the next activation.
-    Stopped,
+    /// A running turn or hook is also cancelled at its next await. Its caller gets an unknown outcome.
+    Aborted,
 }
 
 /// What happens to `on_deactivate`, or to the `post_stop` of a hosted actor.
@@ -198,7 +205,8 @@ pub enum Memory {
 pub enum Unsaved {
     /// The activation ends once they are stored, or are in its parcel.
     Flushed,
-    /// The next activation does not wait for them. Write-behind changes are reported as lost.
+    /// The next activation does not wait for them. Write-behind changes are reported as lost, although a commit in
+    /// flight may still be applied.
     GivenUp,
 }
 
@@ -255,7 +263,7 @@ impl Ending {
         let rule = cause.rule();
         if self.cause.is_none_or(|earlier| earlier.severity() < cause.severity()) {
             self.cause = Some(cause);
-            if self.phase == Phase::Serving || rule.phase != Phase::Stopped {
+            if self.phase == Phase::Serving || rule.phase != Phase::Aborted {
                 self.reason = rule.reason;
             }
         }
@@ -273,6 +281,11 @@ impl Ending {
         if rule.hook == Hook::Omitted {
             self.finish_hook();
         }
+    }
+
+    /// Records that the activation is gone. One that has failed to start has no cause.
+    pub const fn close(&mut self) {
+        self.phase = Phase::Aborted;
     }
 
     /// Records that a grain with a hook has started.
@@ -307,7 +320,8 @@ impl Ending {
         self.cause
     }
 
-    /// The reason for the hook, and in the event of a hosted actor. A forced stop keeps the reason of the drain.
+    /// The reason in the event of a hosted actor, which an abort does not replace. Any other grain reports that of its
+    /// [cause](Self::cause).
     #[must_use]
     pub const fn reason(self) -> DeactivationReason {
         self.reason

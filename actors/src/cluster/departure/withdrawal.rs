@@ -25,7 +25,7 @@ impl Rejoin {
     pub(super) async fn after_withdrawal(self, mut instance: Box<Instance>, fault: Fault) -> Departed {
         let member = Arc::clone(&instance.node);
         let config = instance.config.clone();
-        record_withdrawal(&member);
+        record_withdrawal(&member, fault);
         let seeds = client_seeds(&member);
         let mut gossip = export_gossip(&member).await;
         let mut streams = export_streams(&member).await;
@@ -36,7 +36,7 @@ impl Rejoin {
         }
         if fault == Fault::Storage {
             // Without the storage backend, forced stops are expected.
-            outcome = LeaveOutcome { report: Report { cut_off: 0, ..outcome.report }, stopped: Ok(()) };
+            outcome = LeaveOutcome { report: Report { cut_off: 0, ..outcome.report }, left: Ok(()), stopped: Ok(()) };
         }
         // A shutdown that comes later has no part in this.
         let left = if member.departure.will_rejoin() { Ok(()) } else { outcome.result() };
@@ -55,12 +55,15 @@ impl Rejoin {
         }
 
         let mut probation = lock(&member.links).probation();
-        if fault == Fault::Storage {
-            let restored = access_restored(&member, |error| instance.node.departure.update_withdrawal(error));
-            self.unless_cancelled(restored).await;
-        } else {
-            self.unless_cancelled(links_restored(&instance.node, &mut probation)).await;
-        }
+        let restored = async {
+            match fault {
+                Fault::Storage => {
+                    access_restored(&member, |error| instance.node.departure.update_withdrawal(error)).await
+                }
+                Fault::BrokenLink => links_restored(&instance.node, &mut probation).await,
+            }
+        };
+        self.unless_cancelled(restored).await;
         let known = addresses(&instance.node);
         let Some(mut next) = self.join(&instance.node, &config, &known).await else {
             return self.exit_instead(instance, left).await;
@@ -100,21 +103,19 @@ fn client_seeds(member: &Node) -> Vec<Address> {
     addresses(member).into_iter().filter(|seed| *seed != member.me.address && !is_relayed(seed)).collect()
 }
 
-fn record_withdrawal(node: &Node) {
+fn record_withdrawal(node: &Node, fault: Fault) {
     let reason = &node.departure.withdrawal().unwrap_or_default().reason;
-    if !node.departure.has_lost_storage() {
-        logging::warn!(peers = %reason, "a link between members stays broken: this one hands over its grains");
-        let note = Note::new(Subject::Grains, Level::Warning, "has withdrawn because of a broken link", reason);
-        node.telemetry.events.log.add(note);
-        return;
-    }
-    logging::warn!(%reason, "only other members can use the storage backend: this one hands over its grains");
-    node.telemetry.events.log.add(Note::new(
-        Subject::Grains,
-        Level::Warning,
-        "has withdrawn because it cannot use the storage backend",
-        reason,
-    ));
+    let summary = match fault {
+        Fault::BrokenLink => {
+            logging::warn!(peers = %reason, "a link between members stays broken: this one hands over its grains");
+            "has withdrawn because of a broken link"
+        }
+        Fault::Storage => {
+            logging::warn!(%reason, "only other members can use the storage backend: this one hands over its grains");
+            "has withdrawn because it cannot use the storage backend"
+        }
+    };
+    node.telemetry.events.log.add(Note::new(Subject::Grains, Level::Warning, summary, reason));
 }
 
 /// Stops the gossip actor. Returns `None` if it has already stopped.

@@ -25,13 +25,18 @@ use crate::telemetry::losses::Report;
 /// How long halted grains may take to end and report their losses. One that blocks its thread takes longer.
 const HALT_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Without a grace period, this still lets idle grains end before they are cut off.
+const MIN_STAGE_TIME: Duration = Duration::from_millis(1);
+
 const STUCK_PLACEMENT: ShutdownError = ShutdownError::Stuck { part: "placement" };
 
 /// What a node instance has left behind.
 pub(in crate::cluster) struct LeaveOutcome {
     /// It is empty unless the departure began gracefully.
     pub(in crate::cluster) report: Report,
-    /// Names the first part that did not stop in time.
+    /// Fails if a part that hands the grains over or leaves the cluster did not stop in time.
+    pub(in crate::cluster) left: Result<(), ShutdownError>,
+    /// The same for the other parts.
     pub(in crate::cluster) stopped: Result<(), ShutdownError>,
 }
 
@@ -40,9 +45,8 @@ impl LeaveOutcome {
     pub(in crate::cluster) fn result(&self) -> Result<(), ShutdownError> {
         match self.report {
             Report { lost_unsaved_states: grains @ 1.., .. } => Err(ShutdownError::UnsavedState { grains }),
-            Report { cut_off: grains @ 1.., .. } if self.stopped != Err(STUCK_PLACEMENT) => {
-                Err(ShutdownError::CutOff { grains })
-            }
+            _ if self.left.is_err() => self.left.clone(),
+            Report { cut_off: grains @ 1.., .. } => Err(ShutdownError::CutOff { grains }),
             _ => self.stopped.clone(),
         }
     }
@@ -52,21 +56,28 @@ impl Instance {
     /// Runs the stages up to and including [`Stage::Stopping`]. Only remoting is left running.
     pub(in crate::cluster) async fn leave(&mut self) -> LeaveOutcome {
         let node = Arc::clone(&self.node);
+        let mut left = Ok(());
         let mut stopped = Ok(());
         let mut orphaned = Vec::new();
         loop {
             let stage = node.departure.state().stage();
             let Some(parts) = node.parts().filter(|_| stage <= Stage::Stopping) else { break };
             let done = run_stage(&node, stage, self.work(stage, &node, parts, &mut orphaned)).await;
-            let is_stuck = stage == Stage::Draining && node.departure.state().stage() < Stage::Stopping;
-            stopped = stopped.and(done.unwrap_or(if is_stuck { Err(STUCK_PLACEMENT) } else { Ok(()) }));
+            match (stage, done) {
+                (Stage::Draining | Stage::Releasing, Some(result)) => left = left.and(result),
+                (Stage::Draining, None) if node.departure.state().stage() < Stage::Stopping => {
+                    left = Err(STUCK_PLACEMENT)
+                }
+                (_, Some(result)) => stopped = stopped.and(result),
+                (_, None) => {}
+            }
         }
 
         let report = node.telemetry.tally.report();
         if let Some(report) = report.filter(|_| node.role == Role::Member) {
             log_report(report);
         }
-        LeaveOutcome { report: report.unwrap_or_default(), stopped }
+        LeaveOutcome { report: report.unwrap_or_default(), left, stopped }
     }
 
     /// `orphaned` has the kinds of which this member is the last host, once it has surveyed its peers.
@@ -164,7 +175,7 @@ async fn run_timers(node: &Arc<Node>, stage: Stage) {
         if departure.stage() != stage {
             return;
         }
-        let deadline = deadline_in(departure.next_deadline().since(node.clock.now()));
+        let deadline = deadline_in(departure.next_deadline().since(node.clock.now()).max(MIN_STAGE_TIME));
         if timeout_at(deadline, changes.changed()).await.is_err() {
             node.step_departure(Input::Timer);
         }

@@ -1,5 +1,6 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use gristmill_core::departure::Cause;
 use ractor::ActorProcessingErr;
 use tokio::time::Instant;
 
@@ -118,5 +119,20 @@ async fn shutdown_during_rejoin_stops_both_instances() {
         cluster.shutdown(Shutdown::immediate()).await.unwrap();
         assert!(is_free(address.as_str()).await);
         assert!(provider.seen()[2] > 0, "its first instance has not stopped");
+    }
+}
+
+#[tokio::test]
+async fn evicted_member_is_alive_only_if_it_rejoins() {
+    for is_draining in [false, true] {
+        let config = ClusterConfig::builder("parts").timing(Timing::test()).build().unwrap();
+        let health = config.health();
+        let (cluster, context) = ClusterActor::start_member(config).await.unwrap();
+        if is_draining {
+            context.node().depart(Cause::Command { hosts: false, grace: STOP_TIMEOUT });
+        }
+        context.node().fence(FenceReason::DeclaredDead { by: MemberId::new(1) });
+        assert_eq!(health.alive().is_ok(), is_draining);
+        assert_eq!(cluster.shutdown(Shutdown::immediate()).await.is_ok(), is_draining);
     }
 }

@@ -239,7 +239,7 @@ impl Cell {
         poll_fn(move |_| {
             let mut work = lock(&self.work);
             let mut inner = self.lock();
-            if inner.is_closed() {
+            if self.is_closed() {
                 return Poll::Ready(Urgency::Drain);
             }
             if !replace(&mut inner.awaits_admission, true) {

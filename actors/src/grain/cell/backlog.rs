@@ -55,7 +55,7 @@ impl Cell {
         let Some(mut first) = messages.pop_front() else { return Ok(InternalStep::Done) };
         {
             let mut slot = lock(&self.work);
-            let Some(work) = slot.as_deref_mut().filter(|_| self.lock().may_begin_turn()) else {
+            let Some(work) = slot.as_deref_mut().filter(|_| self.may_begin_turn()) else {
                 return Ok(InternalStep::Done);
             };
             work.resume(&mut first);
@@ -74,7 +74,7 @@ impl Cell {
         let work = lock(&self.work);
         let inner = self.lock();
         let mut queued = work.iter().flat_map(|work| &work.queue).chain(&inner.mailbox);
-        if !inner.is_closed() && !queued.any(Envelope::is_direct_call) {
+        if !self.is_closed() && !queued.any(Envelope::is_direct_call) {
             driver.allow_commit_delay();
         }
     }
@@ -91,7 +91,7 @@ impl Cell {
     /// A handover has a grace period. So a runner on another member does not wait, nor one whose grain is draining.
     fn needs_of_job(&self) -> Needs {
         let is_local = lock(&self.work).as_ref().is_some_and(|work| work.caller.is_local());
-        let may_wait = is_local && !self.lock().is_closed();
+        let may_wait = is_local && !self.is_closed();
         Needs { method: may_wait.then(|| SmolStr::new_static(Work::JOBS)), ..Needs::default() }
     }
 
@@ -104,10 +104,10 @@ impl Cell {
             return false;
         }
         let mut inner = self.lock();
-        if !inner.may_begin_turn() {
+        if !self.may_begin_turn() {
             return false;
         }
-        if inner.is_closed() && message.message == PUBLISHED {
+        if self.is_closed() && message.message == PUBLISHED {
             // Callers wait for the next activation, which can take over the messages.
             let caller = work.take_caller().reply;
             drop(inner);

@@ -2,7 +2,7 @@
 
 use std::sync::MutexGuard;
 
-use gristmill_core::placement::deactivation::{Cause, Phase, Start};
+use gristmill_core::placement::deactivation::{Cause, Ending, Phase, Start};
 use gristmill_core::request::{Failure, NotDeliveredReason};
 
 use super::mailbox::WorkBatch;
@@ -14,20 +14,31 @@ use crate::telemetry::observer;
 impl Cell {
     #[inline]
     pub(in crate::grain) fn has_reached(&self, phase: Phase) -> bool {
-        self.phase.has_reached(phase)
+        self.ending.has_reached(phase)
+    }
+
+    #[inline]
+    pub(super) fn is_closed(&self) -> bool {
+        self.has_reached(Phase::Closed)
+    }
+
+    #[inline]
+    pub(super) fn may_begin_turn(&self) -> bool {
+        !self.has_reached(Phase::LastTurn)
     }
 
     /// Only records a cause. That is enough for one that closes the mailbox, and when the task is exiting.
-    pub(super) fn apply(&self, inner: &mut CellState, cause: Cause, start: Start) {
-        inner.ending.end(cause, start);
-        self.phase.advance(inner.ending.phase());
+    pub(super) fn apply(&self, _locked: &mut CellState, cause: Cause, start: Start) {
+        self.ending.update(|ending| ending.end(cause, start));
     }
 
     pub(super) fn end_with(&self, cause: Cause, start: Start) {
         match cause.rule().phase {
+            // The caller may hold the lock of the driver, which comes after `inner`.
+            Phase::Serving if start == Start::Deferred => self.ending.update(|ending| ending.end(cause, start)),
             Phase::Serving | Phase::Closed | Phase::Draining => self.apply(&mut self.lock(), cause, start),
             Phase::LastTurn => self.return_batch(cause, start),
-            Phase::Stopped => self.cancel_task(cause, start),
+            Phase::Aborted => self.cancel_task(cause, start),
         }
         if start == Start::Deferred {
             return;
@@ -57,7 +68,7 @@ impl Cell {
         self.context.interrupt_streams();
         let work = lock(&self.work);
         let mut inner = self.lock();
-        let was_stopped = self.has_reached(Phase::Stopped);
+        let was_stopped = self.has_reached(Phase::Aborted);
         self.apply(&mut inner, cause, start);
         self.close(work, inner);
 
@@ -74,8 +85,7 @@ impl Cell {
 
     /// Stops accepting messages, and fails all waiting calls.
     pub(super) fn close(&self, mut slot: MutexGuard<'_, Option<Box<WorkBatch>>>, mut inner: MutexGuard<'_, CellState>) {
-        // A failed activation has no cause.
-        self.phase.advance(Phase::Stopped);
+        self.ending.update(Ending::close);
         let mut work = slot.take();
         let taken = work.as_mut().map(|work| std::mem::take(&mut work.queue)).unwrap_or_default();
         let waiting = work.as_mut().and_then(|work| work.waiting.take()).map(|message| *message);

@@ -51,7 +51,7 @@ impl Cell {
         let read = || async { driver.position_in(&message.topic).await.map_err(GrainError::internal) };
         let position = self.run("read a subscription", None, &mut self.running(), read).await;
         self.await_lease().await;
-        if !self.lock().may_begin_turn() {
+        if !self.may_begin_turn() {
             return InternalStep::Done;
         }
         match driver.begin_deferred(&message, position.map_err(GrainError::internal).flatten()) {
@@ -64,7 +64,7 @@ impl Cell {
     /// Delays the end of the activation until its at-most-once publications have left, unless it is stopped by force.
     pub(super) async fn await_publications(&self) {
         let node = self.context.cluster.instance();
-        if !self.has_reached(Phase::Stopped) {
+        if !self.has_reached(Phase::Aborted) {
             node.topics.work.await_publications(self.context.activation, node.config.request_timeout).await;
         }
     }

@@ -24,7 +24,7 @@ impl Cell {
 
         // Under the lock, no turn can begin and leave unsaved state.
         let mut inner = self.lock();
-        if inner.is_closed() {
+        if self.is_closed() {
             return Reclaim::AlreadyDeactivating;
         }
         // Ticks may keep a grain busy or unsaved at every check.

@@ -41,7 +41,7 @@ impl Cell {
         let mut inner = self.lock();
         self.expire_at(&mut inner, unhandled.local_deadline());
         match &mut *work {
-            Some(work) if inner.may_begin_turn() => work.queue.push_front(unhandled),
+            Some(work) if self.may_begin_turn() => work.queue.push_front(unhandled),
             _ => inner.mailbox.push_front(unhandled),
         }
     }

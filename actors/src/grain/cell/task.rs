@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use futures_util::future::BoxFuture;
-use gristmill_core::placement::deactivation::{Cause, Phase, Start};
+use gristmill_core::placement::deactivation::{Cause, Ending, Phase, Start};
 use gristmill_core::placement::{DeactivationReason, Unresolved};
 use gristmill_core::request::Failure;
 use tokio::time::Instant;
@@ -31,10 +31,10 @@ impl Cell {
             task.cell.lock().waker = Some(waker);
             let Some(start) = task.start.take() else { return };
             let end = {
-                let phase = &task.cell.phase;
+                let ending = &task.cell.ending;
                 let mut main_loop = pin!(task.cell.main_loop(start));
                 poll_fn(move |cx| {
-                    if phase.has_reached(Phase::Stopped) {
+                    if ending.has_reached(Phase::Aborted) {
                         return Poll::Ready(TaskExit::Cancelled);
                     }
                     main_loop.as_mut().poll(cx)
@@ -53,11 +53,11 @@ impl Cell {
     async fn conclude(&self, exit: &TaskExit) {
         self.context.shut_down_tasks().await;
         let driver = self.context.known_driver();
-        if self.has_reached(Phase::Stopped)
+        if self.has_reached(Phase::Aborted)
             && let Some(driver) = driver
             && Box::pin(driver.recovery().finish_after_stop()).await
         {
-            self.lock().ending.finish_hook();
+            self.ending.update(Ending::finish_hook);
         }
         // The directory may not know of this end yet, so new messages have to wait in the mailbox until now.
         self.await_publications().await;
@@ -108,7 +108,7 @@ impl Cell {
         Running::recycle(running);
         let is_postponed = || self.context.known_driver().is_some_and(|driver| driver.is_start_postponed());
         if self.settings.has_on_deactivate && matches!(made, Ok(Ok(_))) && !is_postponed() {
-            self.lock().ending.require_hook();
+            self.ending.update(Ending::require_hook);
         }
         made
     }
@@ -173,10 +173,7 @@ impl Cell {
             }
 
             self.await_lease().await;
-            let (cause, runs_hook) = {
-                let ending = &mut self.lock().ending;
-                (ending.cause().unwrap_or(Cause::Stopped), ending.begin_hook())
-            };
+            let (cause, runs_hook) = self.ending.update(|it| (it.cause().unwrap_or(Cause::Stopped), it.begin_hook()));
             if runs_hook {
                 self.run_on_deactivate(grain, cause.rule().reason).await;
             }
@@ -191,7 +188,7 @@ impl Cell {
     async fn run_on_deactivate(&self, grain: &mut dyn AnyGrain, reason: DeactivationReason) {
         let mut running = self.running();
         let ended = self.run("on_deactivate", None, &mut running, || grain.deactivate(reason, &self.context)).await;
-        self.lock().ending.finish_hook();
+        self.ending.update(Ending::finish_hook);
         if ended.is_err()
             && let Some(running) = running
         {
@@ -219,7 +216,7 @@ impl Cell {
     /// meantime, puts the message back and returns `false`.
     pub(super) async fn may_resume(&self, message: &Envelope) -> bool {
         self.await_lease().await;
-        if self.lock().may_begin_turn() {
+        if self.may_begin_turn() {
             return true;
         }
         let unhandled = message.copy_for(self.take_caller().reply);
@@ -248,7 +245,10 @@ impl Drop for CellTask {
         let ended = match std::mem::replace(&mut self.end, TaskExit::Cold) {
             TaskExit::Cold => return,
             TaskExit::Deactivated(cause) => Ended::Deactivated(activation, cause.rule().reason),
-            TaskExit::Cancelled => Ended::Deactivated(activation, DeactivationReason::Unresponsive),
+            TaskExit::Cancelled => {
+                let abort = cell.ending().cause().map(Cause::rule).filter(|rule| rule.phase == Phase::Aborted);
+                Ended::Deactivated(activation, abort.map_or(DeactivationReason::Unresponsive, |rule| rule.reason))
+            }
             TaskExit::NotActivated(refusal) => Ended::NotActivated(activation, refusal),
         };
         // A grain is dropped before its activation ends.

@@ -756,3 +756,18 @@ async fn fenced_node_returns_queued_calls() {
         assert_eq!(*fixture.seen.deactivated.lock().unwrap(), None);
     }
 }
+
+/// A turn asks under the lock of its driver, which others take under the locks of the cell.
+#[tokio::test]
+async fn request_to_stop_needs_no_lock_of_the_cell() {
+    let fixture = Fixture::open("a", KindSettings::default()).await;
+    let _work = lock(&fixture.cell.work);
+    let _inner = fixture.cell.lock();
+    let cell = Arc::clone(&fixture.cell);
+    let (done, returned) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        cell.end(Cause::StopRequested, Start::Deferred);
+        done.send(cell.ending().is_reset())
+    });
+    assert_eq!(returned.recv_timeout(Duration::from_secs(60)), Ok(true));
+}

@@ -142,7 +142,7 @@ impl Cell {
         if grain.is_none() {
             driver.close();
             driver.settled().await;
-            return Break(Cause::CommitFailed);
+            return Break(Cause::ReloadFailed);
         }
         Continue(())
     }
@@ -167,7 +167,7 @@ impl Cell {
         let may_be_down = || node.config.storage.as_ref().is_some_and(|storage| storage.monitor().may_be_down());
         let is_reclaimed = std::mem::take(&mut inner.reclaim_sweeps) > 0 && !may_be_down();
         let is_idle = self.settings.is_idle(inner.idle_sweeps, node.config.timing.sweep);
-        if !is_reclaimed && !is_idle || inner.is_in_use || inner.is_closed() || self.context.has_tasks() {
+        if !is_reclaimed && !is_idle || inner.is_in_use || self.is_closed() || self.context.has_tasks() {
             return false;
         }
 
@@ -219,7 +219,7 @@ impl Cell {
         self.await_lease().await;
 
         let mut work = lock(&self.work);
-        if !self.lock().may_begin_turn() {
+        if !self.may_begin_turn() {
             return InternalStep::Done;
         }
         work.get_or_insert_default().queue.push_front(Envelope::ticket());

@@ -413,11 +413,11 @@ impl Cell {
 
             // The batch is used up, so the mailbox becomes the next one.
             let mut inner = self.lock();
-            if self.has_reached(Phase::Stopped) {
+            if self.has_reached(Phase::Aborted) {
                 // The task was woken, and exits when it is polled again.
                 return Poll::Pending;
             }
-            if !inner.may_begin_turn() {
+            if !self.may_begin_turn() {
                 return Poll::Ready(NextStep::Proceed);
             }
             if inner.mailbox.is_empty() {
@@ -450,7 +450,7 @@ fn error_text(handled: &Handled, running: Option<&Running>) -> Option<String> {
 impl CellState {
     /// Parks or ends a task that has no work.
     fn park_or_exit(&mut self, turn: &mut Turns<'_>) -> Poll<NextStep> {
-        if self.is_closed() {
+        if turn.cell.is_closed() {
             return Poll::Ready(NextStep::Proceed);
         }
         if std::mem::take(&mut self.is_in_use) {

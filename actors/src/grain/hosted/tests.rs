@@ -122,3 +122,15 @@ async fn actor_start_is_retried_after_a_storage_outage() {
     assert!(matches!(failed, Err(RequestError::NotDelivered { .. })), "{failed:?}");
     cluster.shutdown(Shutdown::immediate()).await.unwrap();
 }
+
+#[test]
+fn actor_may_ask_to_stop_while_a_message_is_admitted() {
+    let ending = ActorEnding::new(&KindSettings::default());
+    let (done, returned) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        let _admission = ending.admit();
+        ending.end(Cause::StopRequested, Start::Deferred);
+        done.send(ending.get().is_reset())
+    });
+    assert_eq!(returned.recv_timeout(Duration::from_secs(60)), Ok(true));
+}

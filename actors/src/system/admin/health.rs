@@ -9,7 +9,6 @@ use gristmill_transport::Listener;
 
 use crate::node::Node;
 use crate::node::context::{ClusterContext, Unhealthy};
-use crate::node::settings::OnEviction;
 use crate::runtime::watchdog::Heartbeat;
 
 /// Reports the liveness and readiness of a node, even during startup. Returned by
@@ -37,7 +36,7 @@ impl Health {
         match &**self.0.load() {
             HealthPhase::Starting => Ok(()),
             HealthPhase::Running(context) => match context.health() {
-                Err(fenced @ Unhealthy::Fenced(_)) if context.node().config.on_eviction == OnEviction::Stop => {
+                Err(fenced @ Unhealthy::Fenced(_)) if context.node().departure.state().exit_cause().is_some() => {
                     Err(fenced)
                 }
                 _ => Ok(()),

@@ -146,7 +146,8 @@ impl MemberListState {
 
     fn answer_storage_access(&self, request: PeerRequest) {
         let has_access = lock(&self.node.storage_access).is_stable(self.node.clock.now());
-        let is_stable = has_access && self.membership.phase() == Phase::Up && !self.node.departure.has_begun();
+        let is_stable =
+            has_access && self.membership.phase() == Phase::Up && !self.node.departure.has_stopped_serving();
         request.answer(&wire::StorageAccessResponse { is_stable });
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use fnv::FnvHashMap;
 use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEffect, InternalEvent, InternalInput};
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
-use gristmill_core::placement::deactivation::{Cause, Phase, Start, Unsaved};
+use gristmill_core::placement::deactivation::{Cause, Phase, Start};
 use gristmill_core::placement::moves::{DropCause, FetchReply, SealedParcel};
 use gristmill_core::placement::{DeactivationReason, Location, Unresolved, wire};
 use gristmill_core::request::NotDeliveredReason;
@@ -94,6 +94,8 @@ enum DeferredAction {
     /// Like `Begin`, for a grain to which no message may come: it has a parcel, or its callers wait here.
     Resume(Arc<dyn ActivationHandle>),
     End(ActivationId, Cause),
+    /// Like `End`, for a grain with a new owner. Its drain may still be queued, so it gets that cause first.
+    EndMove(ActivationId, Cause),
     /// The grain could not be created.
     Fail(Ended),
     /// The grain has deactivated.
@@ -226,11 +228,14 @@ impl Directory {
         for action in actions {
             match action {
                 DeferredAction::Begin(handle) | DeferredAction::Resume(handle) => handle.begin(),
-                DeferredAction::End(activation, cause) => {
+                DeferredAction::End(activation, cause) | DeferredAction::EndMove(activation, cause) => {
                     // A cause that prevents turns cannot wait for its batch.
                     if cause.rule().phase >= Phase::LastTurn
                         && let Some(handle) = node.activation_handle(activation)
                     {
+                        if matches!(action, DeferredAction::EndMove(..)) {
+                            handle.end(Cause::Moved, Start::Deferred);
+                        }
                         handle.end(cause, Start::Deferred);
                     }
                     drains.push((activation, cause));
@@ -486,9 +491,12 @@ impl DirectoryState {
             }
             Effect::Drain(activation, reason) => return Some(DeferredAction::End(activation, Cause::of_drain(reason))),
             Effect::Stop(activation) => {
-                let cause = self.activations.stop_cause(activation);
+                let cause = self.activations.stop_cause();
                 report_forced_stop(node, node.activation_handle(activation)?.identity(), cause);
-                return Some(DeferredAction::End(activation, cause));
+                return Some(match self.activations.drain_reason(activation) {
+                    Some(DeactivationReason::OwnershipMoved) => DeferredAction::EndMove(activation, cause),
+                    _ => DeferredAction::End(activation, cause),
+                });
             }
             Effect::Announce(location, identity, reason) => {
                 self.announce(node, location, Arc::clone(&identity), reason);
@@ -660,11 +668,10 @@ fn new_activations(node: &Node, kinds: &[Kind]) -> Activations {
 }
 
 fn report_forced_stop(node: &Node, identity: &ClusterIdentity, cause: Cause) {
-    match cause.rule().unsaved {
-        Unsaved::GivenUp => node.telemetry.tally.count_cut_off(identity),
-        Unsaved::Flushed => {
-            warn_throttled!(node, %identity, "a grain has exceeded its deactivation_timeout, and is stopped");
-        }
+    if cause == Cause::DrainTimeout {
+        warn_throttled!(node, %identity, "a grain has exceeded its deactivation_timeout, and is stopped");
+    } else {
+        node.telemetry.tally.count_cut_off(identity);
     }
 }
 

@@ -41,7 +41,7 @@ pub(crate) async fn ask_shutdown_status(node: &Node, member: &Member, deadline: 
 }
 
 pub(super) fn answer_shutdown_status(node: &Node, query: PeerRequest) {
-    let is_shutting_down = node.departure.has_begun();
+    let is_shutting_down = node.departure.has_stopped_serving();
     if is_shutting_down {
         node.wind_down.add_stopping_peer(query.from);
     }

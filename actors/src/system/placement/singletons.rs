@@ -45,7 +45,7 @@ struct Singleton<'a> {
 impl Singleton<'_> {
     async fn keep_active(self) {
         let mut topologies = self.node.view_applied.subscribe();
-        while !self.node.departure.has_begun() {
+        while !self.node.departure.has_stopped_serving() {
             let owner = self.node.owner(&self.grain);
             let has_moved = |(): &()| self.node.owner(&self.grain) != owner;
             tokio::select! {
@@ -61,7 +61,7 @@ impl Singleton<'_> {
         let clock = self.node.clock;
         let mut backoff = self.backoff(owner);
         let mut started = None;
-        while !self.node.departure.has_begun() {
+        while !self.node.departure.has_stopped_serving() {
             match request_activation(self.node, owner, &self.grain).await {
                 Ok(location) if owner.id == self.node.me.id || started == Some(location) => {}
                 Ok(location) => started = self.start().await.then_some(location),

@@ -106,7 +106,7 @@ async fn should_withdraw(node: &Node) -> bool {
     let access = lock(&node.storage_access).clone();
     if !access.is_lost(node.clock.now())
         || !node.is_witness_in_charge.load(Ordering::SeqCst)
-        || node.departure.has_begun()
+        || node.departure.has_stopped_serving()
     {
         return false;
     }

@@ -128,7 +128,7 @@ impl Actor for ReminderActor {
                     finished?;
                 }
                 // Calls in flight continue while this member drains its grains.
-                if state.cluster.node().departure.has_begun() {
+                if state.cluster.node().departure.has_stopped_serving() {
                     return Ok(());
                 }
                 let waiting = state.cluster.instance().admission.backlog_of(Work::NO_KIND);

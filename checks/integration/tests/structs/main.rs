@@ -12,6 +12,7 @@ mod changes;
 mod compiler;
 mod conversions;
 mod defaults;
+mod departures;
 mod drains;
 mod jobs;
 #[path = "../../../neighbours/src/json.rs"]

@@ -15,7 +15,6 @@ use super::table::{Slot, SlotState};
 use super::{Activations, DirectoryPhase, Effect, answer, not_owned};
 use crate::member::KindName;
 use crate::placement::deactivation::Cause;
-use crate::placement::moves::DropCause;
 use crate::placement::{DeactivationReason, Unresolved};
 use crate::time::Timestamp;
 
@@ -175,7 +174,7 @@ impl Activations {
             self.phase = DirectoryPhase::Halted;
         }
         self.halted_by.get_or_insert(cause);
-        self.drop_parcels(DropCause::Halted, out);
+        self.drop_parcels(cause.drop_cause(), out);
         self.pacing.halt();
         self.local.end_postponement();
         let held = self.handover.take_held();
@@ -244,7 +243,7 @@ impl Activations {
             // Stop and abandon the remaining grains.
             self.local.end_postponement();
             *abandoned = self.table.len();
-            self.drop_parcels(DropCause::GracePeriod, out);
+            self.drop_parcels(Cause::Abandoned.drop_cause(), out);
             for activation in self.table.activations() {
                 out.effect(Effect::Stop(activation).into());
                 self.remove(now, activation, Ok(DeactivationReason::Unresponsive), out);

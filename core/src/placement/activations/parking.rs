@@ -45,8 +45,8 @@ impl Activations {
         self.table.insert(slot.hash, activation, Arc::clone(&slot.identity), epoch, SlotState::Parked { reason });
         self.parcels.insert(activation, parcel);
 
-        if self.halted_by.is_some() {
-            self.drop_parcel(activation, DropCause::Halted, out);
+        if let Some(cause) = self.halted_by {
+            self.drop_parcel(activation, cause.drop_cause(), out);
         } else if slot.state.drain_reason() == Some(DeactivationReason::Discarded) {
             self.discard_parcel(activation, out);
         }

@@ -4,7 +4,7 @@ use super::*;
 #[rustfmt::skip]
 const CAUSES: [Cause; 20] = [
     StopRequested, Stopped, Idle, MemoryPressure, Moved, MemberLeaves, Deleted, CommitFailed, Panicked, TurnTimeout,
-    Discarded, Killed, DrainTimeout, MoveTimeout, CutOff, Abandoned, Interrupted, Fenced, StorageConflict,
+    Discarded, Killed, DrainTimeout, ReloadFailed, CutOff, Abandoned, Interrupted, Fenced, StorageConflict,
     ImmediateShutdown,
 ];
 
@@ -27,7 +27,7 @@ fn columns_of_each_rule_fit_together() {
     for rule in CAUSES.map(Cause::rule) {
         assert_eq!(rule.hook == Hook::Runs, rule.phase < Phase::LastTurn, "{rule:?}");
         if rule.unsaved == Unsaved::GivenUp {
-            assert!(rule.phase == Phase::Stopped && matches!(rule.memory, Memory::Lost(_)), "{rule:?}");
+            assert!(rule.phase == Phase::Aborted && matches!(rule.memory, Memory::Lost(_)), "{rule:?}");
         }
     }
 }
@@ -61,11 +61,9 @@ fn eviction_during_a_move_loses_the_memory() {
 }
 
 #[test]
-fn forced_stop_moves_the_memory_without_a_drain() {
-    for cause in [MoveTimeout, CutOff] {
-        assert!(after(&[cause]).is_moving());
-        assert!(!after(&[Idle, cause]).is_moving());
-    }
+fn grain_that_is_cut_off_moves_without_a_drain() {
+    assert!(after(&[CutOff]).is_moving());
+    assert!(!after(&[Idle, CutOff]).is_moving());
 }
 
 #[test]
@@ -87,7 +85,7 @@ fn local_grain_never_moves() {
 }
 
 #[test]
-fn only_a_failure_or_a_discard_replaces_the_reason() {
+fn abort_keeps_the_reason_of_an_earlier_drain() {
     assert_eq!(after(&[Idle, Moved, DrainTimeout]).reason(), DeactivationReason::Idle);
     assert_eq!(after(&[StopRequested, Moved]).reason(), DeactivationReason::OwnershipMoved);
     assert_eq!(after(&[Idle, Discarded]).reason(), DeactivationReason::Discarded);

@@ -223,7 +223,7 @@ impl ActivationHandle for StructHandle {
             self.begin_last_commits();
         }
 
-        let stops = rule.phase == Phase::Stopped && !self.cell.has_reached(Phase::Stopped);
+        let stops = rule.phase == Phase::Aborted && !self.cell.has_reached(Phase::Aborted);
         self.cell.end(cause, start);
         // A cold cell has no task that would end the reads.
         if (stops || rule.unsaved == Unsaved::GivenUp) && !driver.recovery().has_last_commit() {

@@ -116,7 +116,7 @@ impl JobHost {
 
     /// Whether the node lets jobs begin.
     pub(super) fn may_run(&self) -> bool {
-        !self.activation.context.cluster.instance().departure.has_begun()
+        !self.activation.context.cluster.instance().departure.has_stopped_serving()
     }
 
     /// Keeps a grain that has no other host active while steps finish on its previous member.

@@ -45,7 +45,7 @@ impl OperatorCommand {
     /// Starts the command, or refuses it.
     pub(super) fn execute(self, node: &Arc<Node>) -> Result<(), CommandRefusal> {
         let parts = node.parts().ok_or_else(CommandRefusal::default)?;
-        if node.role != Role::Member || node.departure.has_begun() {
+        if node.role != Role::Member || node.departure.has_stopped_serving() {
             return Err(CommandRefusal::default());
         }
 

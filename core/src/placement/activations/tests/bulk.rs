@@ -176,3 +176,25 @@ fn waiting_request_is_reported_at_each_interval() {
     node.activations.settle(node.now, &mut out);
     assert!(out.drain_events().any(|event| matches!(event, InternalEvent::Public(Event::Waiting { .. }))));
 }
+
+#[test]
+fn grains_are_stopped_with_the_cause_of_the_first_halt() {
+    let mut node = DirectoryNode::losing(1);
+    assert_eq!(node.activations.stop_cause(), Cause::DrainTimeout);
+    for cause in [Cause::Fenced, Cause::ImmediateShutdown] {
+        assert_eq!(node.output(InternalInput::Halt(cause)).effects, [stop(1)]);
+        assert_eq!(node.activations.stop_cause(), Cause::Fenced);
+    }
+}
+
+#[test]
+fn end_of_a_shutdown_can_be_postponed_and_advanced() {
+    let mut node = DirectoryNode::losing(1);
+    let grace = Duration::from_secs(1);
+    node.output(Input::ShutDown(grace));
+    node.output(InternalInput::SetDeadlines { grace, limit: 10 * grace });
+    assert_eq!(node.elapse(2_000), []);
+    node.output(InternalInput::SetDeadlines { grace: Duration::ZERO, limit: grace });
+    assert_eq!(node.elapse(1_000), [stop(1)]);
+    assert_eq!(node.activations.stop_cause(), Cause::Abandoned);
+}
