@@ -154,7 +154,7 @@ impl GrainContext {
         epoch: ActivationEpoch,
         cluster: ClusterContext,
     ) -> Self {
-        let telemetry = &cluster.instance().telemetry;
+        let telemetry = &cluster.original_node().telemetry;
         let is_counted = telemetry.metrics.is_on() && !is_reserved(&identity.kind);
         Self {
             counters: if is_counted { telemetry.statistics.served.slot(&identity.kind) } else { KindSlot::NONE },
@@ -274,12 +274,12 @@ impl GrainContext {
     fn spawn_boxed(&self, work: BoxFuture<'static, ()>) -> AbortHandle {
         let cluster = self.cluster.clone();
         let identity = Arc::clone(&self.identity);
-        let singleton = cluster.instance().singletons.contains(&identity).then(|| Box::new(self.for_turn()));
+        let singleton = cluster.original_node().singletons.contains(&identity).then(|| Box::new(self.for_turn()));
         self.spawn_unboxed(async move {
             if let Err(panic) = AssertUnwindSafe(work).catch_unwind().await {
-                cluster.instance().telemetry.unhandled_panic(ErrorSource::Task, &identity, &*panic);
+                cluster.original_node().telemetry.unhandled_panic(ErrorSource::Task, &identity, &*panic);
                 if let Some(singleton) = singleton {
-                    cluster.instance().runtime.spawn(singleton.report_while_without_task());
+                    cluster.original_node().runtime.spawn(singleton.report_while_without_task());
                 }
             }
         })
@@ -287,7 +287,7 @@ impl GrainContext {
 
     /// Nothing restarts the task of a singleton, so its panic stays a problem.
     async fn report_while_without_task(self) {
-        let node = self.cluster.instance();
+        let node = self.cluster.original_node();
         loop {
             tokio::time::sleep(node.config.timing.sweep).await;
             if lock(&self.background).ended || node.departure.has_stopped_serving() || self.has_tasks() {
@@ -299,7 +299,7 @@ impl GrainContext {
 
     fn spawn_unboxed(&self, work: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
         let mut background = lock(&self.background);
-        let runtime = &self.cluster.node().runtime;
+        let runtime = &self.cluster.current_node().runtime;
         if background.ended {
             return runtime.spawn(async {}).abort_handle();
         }
@@ -338,7 +338,7 @@ impl GrainContext {
     /// The span in which a message is handled.
     #[inline]
     fn span(&self, message: &Envelope) -> Option<Box<CallSpan>> {
-        self.cluster.instance().config.propagator.as_ref()?;
+        self.cluster.original_node().config.propagator.as_ref()?;
         let side = if message.origin.deadline.is_some() { Side::Server } else { Side::Consumer };
         let link = self.known_driver().and_then(|driver| driver.turn(|turn| turn.trace_link.take())?);
         let relation = link.as_deref().map_or(Relation::ChildOf(message.origin.trace()), Relation::LinkedTo);
@@ -348,18 +348,24 @@ impl GrainContext {
     /// Marks the start of a call, for [`count_call`](Self::count_call).
     #[inline]
     fn begin_call(&self, now: Instant) -> Begun {
-        self.cluster.instance().telemetry.statistics.served.begin(now)
+        self.cluster.original_node().telemetry.statistics.served.begin(now)
     }
 
     /// Counts a call that this grain has run.
     #[inline]
     fn count_call(&self, method: &SmolStr, begun: Begun, error: Option<&GrainError>) {
-        self.cluster.instance().telemetry.statistics.served.add(self.counters, &self.identity, method, begun, error);
+        self.cluster.original_node().telemetry.statistics.served.add(
+            self.counters,
+            &self.identity,
+            method,
+            begun,
+            error,
+        );
     }
 
     /// Lists a call, or a step of a job, as still running until the result is dropped.
     fn register_running(&self, method: &str, work: RunningWork<'_>, since: Instant) -> Option<Registration> {
-        let running = &self.cluster.instance().telemetry.statistics.running;
+        let running = &self.cluster.original_node().telemetry.statistics.running;
         self.counters.is_counted().then(|| running.register(&self.identity, method, work, since))
     }
 
@@ -373,7 +379,7 @@ impl GrainContext {
 
     /// Records an error of this grain in the telemetry and in the span.
     fn record_error(&self, method: &str, span: Option<&CallSpan>, outcome: Outcome, error: &dyn Display) {
-        self.cluster.instance().telemetry.failure(&self.identity, method, outcome, error);
+        self.cluster.original_node().telemetry.failure(&self.identity, method, outcome, error);
         if let Some(span) = span {
             span.failed(outcome, error);
         }
@@ -382,12 +388,12 @@ impl GrainContext {
     /// Logs the message of a panic, which the caller does not receive.
     fn log_panic(&self, method: &str, panic: &str) {
         let identity = &self.identity;
-        warn_throttled!(self.cluster.instance(), %identity, message = method, panic, "a grain panicked");
+        warn_throttled!(self.cluster.original_node(), %identity, message = method, panic, "a grain panicked");
     }
 
     /// Reports an error of this grain that no caller receives.
     fn report_unhandled(&self, source: ErrorSource, method: &str, error: &dyn Display) {
-        self.cluster.instance().telemetry.unhandled(source, &self.identity, method, error);
+        self.cluster.original_node().telemetry.unhandled(source, &self.identity, method, error);
     }
 
     /// Reports the panic of a task that catches all panics except those of its destructors.
@@ -487,7 +493,7 @@ impl GrainContext {
 
     /// Reports the end of the activation, with the parcel that it leaves.
     fn ended(&self, ended: Ended, ending: Ending) {
-        let node = self.cluster.instance();
+        let node = self.cluster.original_node();
         let Some(parts) = node.parts() else { return };
         match self.take_parcel(ending) {
             Some(parcel) => parts.directory.parked(node, ended, &self.identity, parcel),

@@ -306,7 +306,7 @@ impl GrainRef {
     fn deactivate_boxed(&self) -> SyncFuture<'_, Result<(), RequestError>> {
         Box::pin(async move {
             self.identity.validate()?;
-            let node = self.cluster.node();
+            let node = self.cluster.current_node();
             let parts = node.parts().ok_or(RequestError::NotRunning)?;
             let owner = node.owner(&self.identity);
             let owner = owner.ok_or_else(|| RequestError::UnknownKind { kind: self.identity.kind.as_str().into() })?;
@@ -395,7 +395,7 @@ impl GrainRef {
     /// Sends a one-way message to a cached activation, if its mailbox or connection has capacity. This path has no
     /// deadline, because reading the clock would be a large part of its cost.
     fn try_tell(&self, outgoing: &impl Outgoing) -> bool {
-        let node = self.cluster.node();
+        let node = self.cluster.current_node();
         if node.config.propagator.is_some() || node.departure.has_ended(Activity::Calls) {
             return false;
         }

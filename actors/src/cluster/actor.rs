@@ -1,6 +1,5 @@
 use std::sync::Arc;
 
-use futures_util::FutureExt as _;
 use gristmill_core::departure::{Cause, Stage};
 use gristmill_messages::logging;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
@@ -171,7 +170,7 @@ impl ClusterState {
             let Some(state) = &mut *state else { return };
             match message {
                 ClusterMessage::Context(reply) => {
-                    drop(reply.send(ClusterContext::new(Arc::clone(state.context.node()))));
+                    drop(reply.send(ClusterContext::new(Arc::clone(state.context.current_node()))));
                 }
                 ClusterMessage::Shutdown(how, reply) => {
                     state.waiting.push(reply);
@@ -240,11 +239,11 @@ impl ClusterState {
 impl RootState {
     /// Warns if ractor's `stop` or `drain` is about to cut grains off, and the program has not chosen that.
     fn warn_of_abrupt_stop(&self) {
-        let have_grains_ended = self.context.node().departure.state().stage() > Stage::Draining;
+        let have_grains_ended = self.context.current_node().departure.state().stage() > Stage::Draining;
         if self.on_stop.is_some() || have_grains_ended {
             return;
         }
-        let activations = &self.context.node().activations;
+        let activations = &self.context.current_node().activations;
         let grains = activations.iter().filter(|handle| !is_reserved(&handle.identity().kind)).count();
         if grains > 0 {
             logging::warn!(
@@ -386,7 +385,7 @@ impl Drop for NotifyOnDrop {
 impl Drop for RootState {
     /// Reports that there was no shutdown, after a kill, a panic or a dropped runtime. A client needs no shutdown.
     fn drop(&mut self) {
-        self.finish(match self.context.instance().role {
+        self.finish(match self.context.original_node().role {
             Role::Member => Err(ShutdownError::Aborted),
             Role::Client => Ok(()),
         });

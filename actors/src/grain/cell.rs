@@ -172,7 +172,7 @@ impl Cell {
         let driver = self.context.known_driver();
         let may_save =
             || driver.map_or(self.settings.is_local, |driver| driver.saves_at_end()) || self.context.has_timers();
-        let storage = self.context.cluster.instance().config.storage.as_ref();
+        let storage = self.context.cluster.original_node().config.storage.as_ref();
         storage.is_some_and(|storage| is_down(storage.monitor())) && may_save()
     }
 
@@ -190,7 +190,7 @@ impl Cell {
 
     #[inline]
     fn dropped_calls(&self) -> &DroppedCalls {
-        &self.context.cluster.instance().telemetry.statistics.dropped_calls
+        &self.context.cluster.original_node().telemetry.statistics.dropped_calls
     }
 
     fn lock(&self) -> MutexGuard<'_, CellState> {

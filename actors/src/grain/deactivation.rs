@@ -47,7 +47,7 @@ impl GrainContext {
     }
 
     pub(crate) fn report_loss(&self, loss: Loss, cause: &dyn Display) {
-        self.cluster.instance().telemetry.report_loss(loss, &self.identity, cause);
+        self.cluster.original_node().telemetry.report_loss(loss, &self.identity, cause);
     }
 
     /// Called once, when the activation ends.

@@ -147,8 +147,8 @@ impl Drop for HostedCall {
         }
         // The message has outlived its activation.
         let GrainContext { cluster, identity, .. } = &**context;
-        cluster.instance().backlog.add(identity, envelope);
-        serve_backlog(cluster.instance(), identity);
+        cluster.original_node().backlog.add(identity, envelope);
+        serve_backlog(cluster.original_node(), identity);
     }
 }
 
@@ -246,7 +246,7 @@ impl HostedHandle {
         let ending = ActorEnding::new(&settings);
         let activity = Arc::<Activity>::default();
         // The caller may be on another runtime.
-        let _on_the_nodes_runtime = context.cluster.node().runtime.enter();
+        let _on_the_nodes_runtime = context.cluster.current_node().runtime.enter();
         let watched = GuardedActor {
             actor,
             context: Arc::clone(&context),
@@ -456,10 +456,10 @@ async fn report_lifecycle(
 
     // Hand them over in one batch, before the next activation can receive later messages.
     let messages = lock(&left).take().map(|left| left.messages).unwrap_or_default();
-    cluster.instance().backlog.give_back(&context.identity, messages.into_values());
+    cluster.original_node().backlog.give_back(&context.identity, messages.into_values());
     observer::activation_ended(&context.identity, &ended);
     context.ended(ended, ending.get());
-    serve_backlog(cluster.instance(), &context.identity);
+    serve_backlog(cluster.original_node(), &context.identity);
 }
 
 /// Converts a spawn failure into the error for callers, which says whether a retry may succeed, as for other grains.

@@ -88,7 +88,7 @@ impl Intercepted {
         let call = IncomingCall { identity, method, metadata: &envelope.origin.metadata };
         // This may be the reader task of a connection.
         let verdict = catch_unwind(AssertUnwindSafe(|| self.interceptors.iter().try_for_each(|check| check(&call))));
-        let node = self.cluster.instance();
+        let node = self.cluster.original_node();
         // Operators can see the message of a panic, but callers cannot.
         let panic = verdict.as_ref().err().map(|panic| format!("an interceptor panicked: {}", panic_message(&**panic)));
         let error = match verdict {

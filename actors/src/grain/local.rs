@@ -47,6 +47,6 @@ impl GrainContext {
     }
 
     fn check_not_local(&self, kind: &str, action: &str) -> Result<(), GrainError> {
-        if self.cluster.instance().config.hosting.is_local(kind) { Err(unsupported(kind, action)) } else { Ok(()) }
+        if self.cluster.original_node().config.hosting.is_local(kind) { Err(unsupported(kind, action)) } else { Ok(()) }
     }
 }

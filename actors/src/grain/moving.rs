@@ -95,7 +95,7 @@ impl GrainContext {
         // An earlier message could be older than the grain's last turn.
         if !self.ending().is_some_and(Ending::has_begun_hook) {
             let identity = &self.identity;
-            warn_throttled!(self.cluster.instance(), %identity, "hand_over has no effect outside on_deactivate");
+            warn_throttled!(self.cluster.original_node(), %identity, "hand_over has no effect outside on_deactivate");
         } else if self.is_moving() {
             let message = encode().into();
             self.pack(|parcel| parcel.handed_over = Some(message));
@@ -113,7 +113,7 @@ impl GrainContext {
     /// returns a [`Parcel::drop_cause`] for its successor.
     pub(crate) fn report_unpackable(&self, cause: &dyn Display) -> Option<String> {
         self.report_loss(Loss::MovedState, cause);
-        let node = self.cluster.instance();
+        let node = self.cluster.original_node();
         let exits = node.departure.state().next() == Some(Next::Exit);
         (exits && self.has_successor()).then(|| cause.to_string().chars().take(MAX_CAUSE_CHARS).collect())
     }
@@ -198,12 +198,12 @@ impl GrainContext {
 
     /// Whether another member owns the grain, and would fetch its parcel.
     pub(crate) fn has_successor(&self) -> bool {
-        let node = self.cluster.instance();
+        let node = self.cluster.original_node();
         node.view.load().owner(&self.identity).is_some_and(|it| it.id != node.me.id && it.kinds.contains(MARKER))
     }
 
     pub(crate) fn max_parcel_len(&self) -> usize {
-        MAX_PARCEL_LEN.min(self.cluster.instance().peers.local().config().frame_limit / 4)
+        MAX_PARCEL_LEN.min(self.cluster.original_node().peers.local().config().frame_limit / 4)
     }
 
     /// Adds to the parcel that this activation leaves. `add` runs under a lock.

@@ -43,7 +43,7 @@ impl OwnMailbox {
     }
 
     pub(super) fn node(&self) -> &Node {
-        self.cluster.instance()
+        self.cluster.original_node()
     }
 
     /// Queues a call, even if the mailbox is full. The future has its [result](result_of).

@@ -98,7 +98,7 @@ pub(crate) struct Opening {
 
 impl Outlet {
     pub(crate) fn new(context: &GrainContext) -> Result<Self, GrainError> {
-        let node = context.cluster.instance();
+        let node = context.cluster.original_node();
         let Some(counted) = node.streams.enter(node.me.id, MAX_STREAMS) else {
             let problem = format!("the member serves {MAX_STREAMS} streams, which is the limit");
             return Err(GrainError::new(ErrorCode::Unavailable, problem));
@@ -311,11 +311,11 @@ impl Opening {
         let identity = Arc::clone(&context.identity);
         context.spawn_unboxed(async move {
             if let Err(panic) = running.scope(&method, pin!(AssertUnwindSafe(serve).catch_unwind())).await {
-                cluster.instance().telemetry.unhandled_panic(ErrorSource::Stream, &identity, &*panic);
+                cluster.original_node().telemetry.unhandled_panic(ErrorSource::Stream, &identity, &*panic);
             }
         });
         let wants_heartbeats = lock(&self.inbox).first_pull.is_some();
-        let opened = Pull::new(self.id, 0, wants_heartbeats.then(|| context.cluster.instance().me.id));
+        let opened = Pull::new(self.id, 0, wants_heartbeats.then(|| context.cluster.original_node().me.id));
         Reply { message: SmolStr::new_static(STREAM), data: Payload::encode(&opened) }
     }
 }

@@ -83,7 +83,7 @@ impl Pair {
     }
 
     fn node(&self, at: usize) -> &Node {
-        self.nodes[at].1.node()
+        self.nodes[at].1.current_node()
     }
 
     fn owned_by<'a>(&'a self, at: usize, kind: &'a str) -> impl Iterator<Item = ClusterIdentity> + 'a {

@@ -47,7 +47,7 @@ impl GrainContext {
                 if let Ok(Err(unanswered)) = answer.await
                     && let Unanswered::Rejected(error) = *unanswered
                 {
-                    cluster.instance().telemetry.own_call_failed(ErrorSource::Timer, &identity, method, &error);
+                    cluster.original_node().telemetry.own_call_failed(ErrorSource::Timer, &identity, method, &error);
                 }
             }
         })

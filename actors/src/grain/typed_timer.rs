@@ -120,13 +120,13 @@ impl GrainContext {
         if has_ended {
             timers.tasks = JoinSet::new();
         }
-        Some(PendingCommand { table: shared, key, call, command, clock: self.cluster.instance().clock })
+        Some(PendingCommand { table: shared, key, call, command, clock: self.cluster.original_node().clock })
     }
 
     /// Returns the call for a placeholder, unless its timer was stopped or restarted.
     pub(super) fn begin_tick(&self, placeholder: &Envelope) -> Option<Envelope> {
-        let now = self.cluster.instance().clock.now();
-        let telemetry = &self.cluster.instance().telemetry;
+        let now = self.cluster.original_node().clock.now();
+        let telemetry = &self.cluster.original_node().telemetry;
         let (call, lag) = self.with_timer(&placeholder.data, |timer| {
             let missed = timer.schedule.missed_ticks(now);
             if !timer.schedule.begin_tick(now) {
@@ -161,7 +161,7 @@ impl GrainContext {
 
     /// Encodes the running timers. Commands that are not confirmed have no effect.
     pub(super) fn moved_timers(&self) -> Vec<Bytes> {
-        let now = self.cluster.instance().clock.now();
+        let now = self.cluster.original_node().clock.now();
         let timers = lock(&self.background).tasks.as_mut().and_then(|tasks| tasks.timers.take());
         let Some(timers) = timers else { return Vec::new() };
         let table = lock(&timers.table);
@@ -202,7 +202,7 @@ impl Timers {
             method: call.method,
         };
         while self.tasks.try_join_next().is_some() {}
-        self.tasks.spawn_on(task.run(), &context.cluster.instance().runtime);
+        self.tasks.spawn_on(task.run(), &context.cluster.original_node().runtime);
         Box::new(Timer {
             schedule: Schedule::default(),
             lag: LagDetector::default(),

@@ -71,7 +71,7 @@ impl ClusterContext {
     /// The current node instance. Each rejoin adds one step to this chain, and keeps the emptied old instance in
     /// memory.
     #[inline]
-    pub(crate) fn node(&self) -> &Arc<Node> {
+    pub(crate) fn current_node(&self) -> &Arc<Node> {
         let mut node = &self.node;
         while let Some(next) = node.successor() {
             node = next;
@@ -80,20 +80,20 @@ impl ClusterContext {
     }
 
     /// The node instance in which this handle was created.
-    pub(crate) const fn instance(&self) -> &Arc<Node> {
+    pub(crate) const fn original_node(&self) -> &Arc<Node> {
         &self.node
     }
 
     /// Returns this node's id. A client has one too, although it is not a member.
     #[must_use]
     pub fn id(&self) -> MemberId {
-        self.node().me.id
+        self.current_node().me.id
     }
 
     /// Returns the advertised address of this member. It is empty for a client.
     #[must_use]
     pub fn address(&self) -> &Address {
-        &self.node().me.address
+        &self.current_node().me.address
     }
 
     /// Returns the current time on this node's clock, which timestamps events, explanations and decisions.
@@ -103,20 +103,20 @@ impl ClusterContext {
     /// another node, or from before a [rejoin](crate::OnEviction::Rejoin).
     #[must_use]
     pub fn now(&self) -> Timestamp {
-        self.node().clock.now()
+        self.current_node().clock.now()
     }
 
     /// Returns the current topology: the active members, their hash and the block list.
     #[must_use]
     pub fn topology(&self) -> Arc<Topology> {
-        Arc::clone(self.node().view.load().topology())
+        Arc::clone(self.current_node().view.load().topology())
     }
 
     /// Returns the owner of an identity in the current topology, or `None` if no member hosts the kind. A host of a
     /// [local kind](crate::Kind::local) returns itself.
     #[must_use]
     pub fn owner(&self, identity: impl Into<ClusterIdentity>) -> Option<Member> {
-        self.node().owner(&identity.into())
+        self.current_node().owner(&identity.into())
     }
 
     /// Checks whether this node is ready, without sending any message.
@@ -129,7 +129,7 @@ impl ClusterContext {
     /// for [`Fenced`](Unhealthy::Fenced) with [`OnEviction::Stop`](crate::OnEviction::Stop). Do not restart it for
     /// [`Isolated`](Unhealthy::Isolated), [`Returning`](Unhealthy::Returning) or [`Withdrawn`](Unhealthy::Withdrawn).
     pub fn health(&self) -> Result<(), Unhealthy> {
-        let node = self.node();
+        let node = self.current_node();
         if let Some(reason) = node.departure.fenced() {
             return Err(Unhealthy::Fenced(reason.clone()));
         }
@@ -164,7 +164,7 @@ impl ClusterContext {
     /// Subscribes to this node's future events.
     #[must_use]
     pub fn events(&self) -> EventStream {
-        self.node().telemetry.events.subscribe()
+        self.current_node().telemetry.events.subscribe()
     }
 
     /// Returns the metrics of this node since it started or last rejoined.
@@ -172,14 +172,14 @@ impl ClusterContext {
     /// # Errors
     /// Metrics are [disabled](crate::ClusterConfigBuilder::metrics).
     pub fn metrics(&self) -> Result<MetricsSnapshot, MetricsError> {
-        self.node().telemetry.metrics.snapshot()
+        self.current_node().telemetry.metrics.snapshot()
     }
 
     /// Whether a grain of this member has changes to flush, for the simulation.
     #[doc(hidden)]
     #[must_use]
     pub fn __has_unsaved_state(&self) -> bool {
-        self.node().telemetry.metrics.unsaved_state_age.oldest().is_some()
+        self.current_node().telemetry.metrics.unsaved_state_age.oldest().is_some()
     }
 
     /// Sends a request to a system actor. If a withdrawal has stopped it, that of the next instance is asked.
@@ -189,7 +189,7 @@ impl ClusterContext {
         message: impl Fn(oneshot::Sender<T>) -> M,
     ) -> Result<T, NotRunning> {
         loop {
-            let node = self.node();
+            let node = self.current_node();
             if let Some(reply) = part(node.parts().ok_or(NotRunning)?).ask(&message).await {
                 return Ok(reply);
             }
@@ -225,7 +225,7 @@ impl ClusterContext {
     /// The configured storage backend.
     pub(crate) fn storage(&self) -> Option<Store> {
         let storage = self.node.config.storage.as_ref()?;
-        let node = self.node();
+        let node = self.current_node();
         let is_elsewhere = Handle::try_current().is_ok_and(|current| current.id() != node.runtime.id());
         // A current-thread runtime runs its tasks only inside `block_on`.
         let may_enter =
@@ -235,7 +235,7 @@ impl ClusterContext {
 
     /// Whether this node answers its own queries. Otherwise it asks a member.
     pub(crate) fn reads_storage(&self) -> bool {
-        self.node.config.storage.is_some() && !self.node().departure.has_lost_storage()
+        self.node.config.storage.is_some() && !self.current_node().departure.has_lost_storage()
     }
 
     /// Returns a local activation, or `None` if it has ended.

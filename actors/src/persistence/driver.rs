@@ -215,7 +215,7 @@ impl Driver {
         grain: Arc<ClusterIdentity>,
         (activation, epoch): (ActivationId, ActivationEpoch),
     ) -> Self {
-        let machine = Machine::new(Arc::clone(&grain), cluster.instance().me.id, epoch, random());
+        let machine = Machine::new(Arc::clone(&grain), cluster.original_node().me.id, epoch, random());
         let inner = DriverState {
             machine,
             earlier: None,
@@ -237,7 +237,7 @@ impl Driver {
         };
         Self {
             storage,
-            footprint: cluster.instance().config.memory_budget.map(|_| Box::default()),
+            footprint: cluster.original_node().config.memory_budget.map(|_| Box::default()),
             cluster,
             grain,
             activation,
@@ -265,7 +265,7 @@ impl Driver {
     }
 
     pub(crate) fn telemetry(&self) -> &Telemetry {
-        &self.cluster.instance().telemetry
+        &self.cluster.original_node().telemetry
     }
 
     /// Returns `true` if no further turn may start.
@@ -350,7 +350,7 @@ impl Driver {
             CommitWaiter::new(None, WaiterKind::Call(ReplyTo::local(caller), Reply::empty()))
         });
         if let Some(answered) = answered {
-            let waiting = self.cluster.instance().departure.during(Activity::Flushes, answered);
+            let waiting = self.cluster.original_node().departure.during(Activity::Flushes, answered);
             drop(Box::pin(timeout(CHECK_TIMEOUT, waiting)).await);
         }
     }
@@ -457,7 +457,7 @@ impl Driver {
         let environment = Environment {
             now: wall_clock(),
             is_alive: &is_alive,
-            last_departure: self.cluster.instance().last_departure(),
+            last_departure: self.cluster.original_node().last_departure(),
             horizon: &|| self.storage.append_horizon(),
         };
         let was_broken = inner.machine.is_broken();
@@ -565,7 +565,7 @@ impl Driver {
     }
 
     fn report(&self, event: Event<StorageError>) {
-        let node = self.cluster.instance();
+        let node = self.cluster.original_node();
         let identity = &self.grain;
         match event {
             Event::Call(event) => report(node, event),
@@ -580,7 +580,7 @@ impl Driver {
     fn report_deactivation(&self, error: &GrainError) {
         let identity = &self.grain;
         logging::warn!(%identity, %error, "deactivating a grain because its memory may differ from the stored state");
-        self.cluster.instance().telemetry.failure(identity, "", Outcome::Failed, error);
+        self.cluster.original_node().telemetry.failure(identity, "", Outcome::Failed, error);
     }
 }
 

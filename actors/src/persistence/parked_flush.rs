@@ -26,7 +26,7 @@ use crate::telemetry::warn_throttled;
 pub(crate) async fn store_parked_flush(cluster: &ClusterContext, grain: &ClusterIdentity, encoded: Bytes) {
     match ParkedFlush::decode(encoded) {
         Ok(flush) => ArrivedFlush::new(cluster, grain, flush).store().await,
-        Err(error) => cluster.instance().telemetry.report_loss(Loss::UnsavedState, grain, &error),
+        Err(error) => cluster.original_node().telemetry.report_loss(Loss::UnsavedState, grain, &error),
     }
 }
 
@@ -39,13 +39,13 @@ struct ArrivedFlush<'a> {
 
 impl<'a> ArrivedFlush<'a> {
     fn new(cluster: &'a ClusterContext, grain: &'a ClusterIdentity, flush: ParkedFlush) -> Self {
-        cluster.instance().telemetry.metrics.unsaved_state_age.replace(None, flush.unsaved_since());
+        cluster.original_node().telemetry.metrics.unsaved_state_age.replace(None, flush.unsaved_since());
         Self { cluster, grain, flush }
     }
 
     async fn store(self) {
         use StorageError::{Failed, NotSaved, StaleWriter, Unavailable};
-        let node = self.cluster.instance();
+        let node = self.cluster.original_node();
         let mut attempts = 0_u32;
         while let Err(error) = self.attempt().await {
             // A state that the backend rejects would make its grain unavailable for ever.
@@ -65,7 +65,7 @@ impl<'a> ArrivedFlush<'a> {
 
     async fn attempt(&self) -> Result<(), StorageError> {
         let storage = self.cluster.storage().ok_or(StorageError::NoStorage)?.on_behalf_of(Caller::default());
-        outdate_unknown(self.cluster.instance(), &storage).await?;
+        outdate_unknown(self.cluster.original_node(), &storage).await?;
         let old = storage.load(self.grain).await?;
         match self.flush.step(self.grain, old.as_ref().map(|record| record.version), wall_clock()) {
             FlushStep::Commit(change, mut rows) => {
@@ -83,7 +83,7 @@ impl<'a> ArrivedFlush<'a> {
     }
 
     fn index_changes(&self, old: Option<&Record>, new: &Record) -> Vec<(Bytes, RowChange)> {
-        let node = self.cluster.instance();
+        let node = self.cluster.original_node();
         let name = &self.grain.identity;
         let indexes = || node.config.indexes.iter().filter(|index| index.id.kind == self.grain.kind);
         let mut before = index::entries(&node.telemetry, indexes(), name, old);
@@ -94,13 +94,13 @@ impl<'a> ArrivedFlush<'a> {
 
     fn give_up(&self, error: &StorageError) {
         if self.flush.unsaved_since().is_some() {
-            self.cluster.instance().telemetry.report_loss(Loss::UnsavedState, self.grain, error);
+            self.cluster.original_node().telemetry.report_loss(Loss::UnsavedState, self.grain, error);
         }
     }
 }
 
 impl Drop for ArrivedFlush<'_> {
     fn drop(&mut self) {
-        self.cluster.instance().telemetry.metrics.unsaved_state_age.replace(self.flush.unsaved_since(), None);
+        self.cluster.original_node().telemetry.metrics.unsaved_state_age.replace(self.flush.unsaved_since(), None);
     }
 }

@@ -188,7 +188,8 @@ impl QueryRequest {
     #[inline(never)]
     fn run<'a>(&'a self, cluster: &'a ClusterContext) -> BoxFuture<'a, Result<QueryResponse, FindError>> {
         Box::pin(async move {
-            let deadline = Running::deadline().unwrap_or_else(|| deadline_in(cluster.node().config.request_timeout));
+            let deadline =
+                Running::deadline().unwrap_or_else(|| deadline_in(cluster.current_node().config.request_timeout));
             let asked = async {
                 // A grain's query sees the changes of its own earlier turns.
                 if let Some(earlier) = Running::earlier() {

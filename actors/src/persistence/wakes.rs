@@ -43,18 +43,18 @@ pub(crate) fn wake_swept(cluster: &ClusterContext, grain: ClusterIdentity, due: 
     let target = WakeTarget { grain, is_inbox: due.calls.is_empty() };
     if !is_cached(cluster, &target.grain) {
         enqueue(cluster, if target.is_inbox { Work::INBOX } else { Work::SCHEDULE }.into(), &target, due);
-    } else if cluster.instance().wakes.begin(&target) {
+    } else if cluster.original_node().wakes.begin(&target) {
         send(cluster, target, due);
     }
 }
 
 /// A grain that is not cached may still be active on another member.
 fn is_cached(cluster: &ClusterContext, grain: &ClusterIdentity) -> bool {
-    cluster.node().pids.get(grain.stable_hash(), grain).is_some()
+    cluster.current_node().pids.get(grain.stable_hash(), grain).is_some()
 }
 
 fn enqueue(cluster: &ClusterContext, method: String, target: &WakeTarget, due: Due) -> Pushed {
-    let node = cluster.instance();
+    let node = cluster.original_node();
     let lane = WakeLane { kind: target.grain.kind.clone(), method };
     let pushed = node.wakes.push(&lane, target, due);
     if pushed == Pushed::NewLane {
@@ -65,7 +65,7 @@ fn enqueue(cluster: &ClusterContext, method: String, target: &WakeTarget, due: D
 
 /// Sends the wakes of a lane. Grains that always have work must not starve the others, so none waits for long.
 async fn serve(cluster: ClusterContext, lane: WakeLane) {
-    let node = cluster.instance();
+    let node = cluster.original_node();
     let waiting = || node.admission.backlog_of(&lane.kind) + node.permits.waiting_durable_calls(&lane.kind);
     let mut in_flight = Vec::new();
     let mut last_sent = Instant::now();
@@ -83,9 +83,9 @@ async fn serve(cluster: ClusterContext, lane: WakeLane) {
 
 fn send(cluster: &ClusterContext, target: WakeTarget, due: Due) -> JoinHandle<()> {
     let sender = cluster.clone();
-    cluster.instance().runtime.spawn(async move {
-        let _background = sender.node().background_targets.insert(&target.grain);
+    cluster.original_node().runtime.spawn(async move {
+        let _background = sender.current_node().background_targets.insert(&target.grain);
         wake(sender.clone(), target.grain.clone(), &due).await;
-        sender.instance().wakes.finish(&target);
+        sender.original_node().wakes.finish(&target);
     })
 }

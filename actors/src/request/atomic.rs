@@ -86,7 +86,7 @@ impl Plan {
             return Err(RequestError::Rejected(GrainError::new(ErrorCode::FailedPrecondition, problem)));
         }
 
-        let mut observed = first.grain.observe(self.cluster.node(), METHOD, Expect::Reply, Instant::now());
+        let mut observed = first.grain.observe(self.cluster.current_node(), METHOD, Expect::Reply, Instant::now());
         let trace = observed.span.as_ref().map_or(&*first.grain.trace, |span| &span.context);
         match self.call(options, SmolStr::new(trace)).await {
             Ok(reply) => {
@@ -99,8 +99,8 @@ impl Plan {
 
     async fn call(&self, options: &Options, trace: SmolStr) -> Result<Reply, RequestError> {
         // A shutdown waits for the call, also between its attempts.
-        let _in_flight = self.cluster.node().begin_call().ok_or(RequestError::NotRunning)?;
-        if self.cluster.node().cpu.sheds(|| (!InternalCaller::is_current()).then(|| self.timeout(options))) {
+        let _in_flight = self.cluster.current_node().begin_call().ok_or(RequestError::NotRunning)?;
+        if self.cluster.current_node().cpu.sheds(|| (!InternalCaller::is_current()).then(|| self.timeout(options))) {
             return shed().await;
         }
         let mut call = self.message(options)?;
@@ -166,7 +166,11 @@ impl Plan {
     fn timeout(&self, options: &Options) -> Duration {
         let shortest = || self.parts.iter().filter_map(|part| part.grain.timeout).min();
         let inherited = || Some(Running::deadline()?.saturating_duration_since(Instant::now()));
-        options.timeout.or_else(shortest).or_else(inherited).unwrap_or(self.cluster.node().config.request_timeout)
+        options
+            .timeout
+            .or_else(shortest)
+            .or_else(inherited)
+            .unwrap_or(self.cluster.current_node().config.request_timeout)
     }
 }
 
@@ -177,7 +181,7 @@ impl Part {
         if grain.has_key() {
             return Err(invalid(format!("`{method}` has an idempotency key: set it on the atomic call instead")));
         }
-        if grain.cluster.node().config.name != cluster.node().config.name {
+        if grain.cluster.current_node().config.name != cluster.current_node().config.name {
             return Err(invalid(format!("`{method}` is for another cluster: an atomic call covers only one")));
         }
         Ok(())
@@ -186,7 +190,7 @@ impl Part {
     fn to_wire(&self, shared: &Values) -> Result<WithMetadata, RequestError> {
         let Self { grain, method, arguments, .. } = self;
         // The caller may be a read that a turn of this grain awaits, which would deadlock.
-        let destination = || grain.cluster.node().destination(&grain.identity);
+        let destination = || grain.cluster.current_node().destination(&grain.identity);
         let context = Running::context_for(grain.cluster.id(), &grain.identity, CallMode::Turn, "", destination);
         context.map_err(|path| RequestError::CallCycle { path })?;
 

@@ -120,7 +120,7 @@ impl Attempts<'_> {
         let mut envelope = Envelope { message: self.name(), data: self.encode(), origin, reply };
         envelope.unwrap_metadata();
 
-        let node = self.grain.cluster.node();
+        let node = self.grain.cluster.current_node();
         if node.backlog.has(&self.grain.identity) {
             // After an early answer the first message would start the activation, but this one is delayed.
             handle.begin();

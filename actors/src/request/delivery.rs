@@ -68,7 +68,7 @@ impl GrainRef {
     }
 
     fn deliver<'a>(&'a self, message: &'a dyn Outgoing, expect: Expect, idempotent: bool) -> Delivery<'a> {
-        let node = self.cluster.node();
+        let node = self.cluster.current_node();
         let now = Instant::now();
         node.telemetry.metrics.requests.add_one();
         let observed = self.observe(node, message.name(), expect, now);
@@ -214,7 +214,7 @@ impl<'a> Attempts<'a> {
             Expect::Reply if self.message.is_read() => CallMode::Read,
             Expect::Reply => CallMode::Turn,
         };
-        let destination = || grain.cluster.node().destination(&grain.identity);
+        let destination = || grain.cluster.current_node().destination(&grain.identity);
         let context = Running::context_for(grain.cluster.id(), &grain.identity, mode, trace, destination);
         self.context = context.map_err(|path| RequestError::CallCycle { path })?;
 

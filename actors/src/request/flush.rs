@@ -60,7 +60,7 @@ struct Flush {
 /// Waits until a message to `next` can no longer overtake this node's earlier one-way messages to the grain.
 pub(super) async fn before_sending(grain: &GrainRef, next: &Pid) {
     let GrainRef { cluster, hash, identity, .. } = grain;
-    let node = cluster.node();
+    let node = cluster.current_node();
     // A message to a local activation joins the backlog instead.
     if matches!(next, Pid::Remote { .. }) {
         await_backlog(node, identity).await;

@@ -66,7 +66,7 @@ impl Observed<'_> {
         }
         // Errors that a grain returns are recorded by its own member.
         if self.counters.is_some() && !matches!(error, RequestError::Rejected(_) | RequestError::NotRunning) {
-            grain.cluster.instance().telemetry.failure(&grain.identity, method, self.outcome, &error);
+            grain.cluster.original_node().telemetry.failure(&grain.identity, method, self.outcome, &error);
         }
         error
     }

@@ -138,7 +138,7 @@ impl Redelivery {
         let sent = async {
             let connection = endpoint.connection(Lane::Data, deadline).await.map_err(unreachable_failure)?;
             connection.tell(request, self.grain.name(), deadline).await?;
-            self.grain.cluster.node().pids.add_recipient(self.grain.hash, &self.grain.identity, pid);
+            self.grain.cluster.current_node().pids.add_recipient(self.grain.hash, &self.grain.identity, pid);
             Ok(())
         };
         sent.await.map_err(|error| (message, error))

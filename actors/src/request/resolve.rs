@@ -21,7 +21,7 @@ impl GrainRef {
     /// Only the lookup for a call may get an early answer: see [`Activator::locate`](crate::node::Activator::locate).
     pub(super) fn look_up(&self, expect: Expect) -> Lookup {
         let early = matches!(expect, Expect::Reply);
-        let node = Arc::clone(self.cluster.node());
+        let node = Arc::clone(self.cluster.current_node());
         let identity = Arc::clone(&self.identity);
         Box::pin(async move {
             identity.validate().map_err(|error| AttemptError::Final(error.into()))?;

@@ -88,13 +88,13 @@ impl Attempts<'_> {
                     Err(error) => Attempt::Failed(error),
                 },
                 Attempt::Failed(error) => {
-                    let view = view.get_or_insert_with(|| self.grain.cluster.node().view_applied.subscribe());
+                    let view = view.get_or_insert_with(|| self.grain.cluster.current_node().view_applied.subscribe());
                     let after = self.backoff(&mut retries, error).inspect_err(|error| self.report(error, &retries))?;
                     if !after.is_zero() {
                         // The next attempt may find another owner as soon as the topology changes.
                         drop(timeout(after, view.changed()).await);
                     }
-                    if self.is_kind_closed(self.grain.cluster.node()) {
+                    if self.is_kind_closed(self.grain.cluster.current_node()) {
                         Attempt::Failed(no_host())
                     } else {
                         Attempt::Queued(self.enqueue(QueueReason::Retry(retries.clone()), begun))
@@ -125,7 +125,7 @@ impl Attempts<'_> {
 
     /// The retry state before the first failure.
     pub(super) fn retries(&self) -> Retries {
-        let node = self.grain.cluster.node();
+        let node = self.grain.cluster.current_node();
         let mut policy = node.config.timing.retry;
         // A node has few calls to a live topic, and all its messages wait for them.
         if self.grain.identity.kind == TOPIC_KIND && self.grain.identity.identity.starts_with(LIVE_TOPIC_PREFIX) {
@@ -137,7 +137,7 @@ impl Attempts<'_> {
 
     /// Handles a failed attempt. Returns the backoff before the next one, or the error of the call.
     pub(super) fn backoff(&mut self, retries: &mut Retries, error: AttemptError) -> Result<Duration, RequestError> {
-        let node = self.grain.cluster.node();
+        let node = self.grain.cluster.current_node();
         let Retries { request, clock, topology, retried } = retries;
         let failure = match self.reclassify(error) {
             AttemptError::Retryable(failure) => failure,
@@ -187,7 +187,7 @@ impl Attempts<'_> {
         }
         Running::note_unanswered(self.target(), error);
 
-        let node = self.grain.cluster.node();
+        let node = self.grain.cluster.current_node();
         if lacks_cause
             && node.telemetry.timeouts.admit()
             && let Some(parts) = node.parts()

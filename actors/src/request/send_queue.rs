@@ -60,7 +60,7 @@ impl Attempts<'_> {
     /// Adds the message to the queue of the current task. `begun` is the time of the first attempt.
     pub(super) fn enqueue(&self, reason: QueueReason, begun: Instant) -> Ticket {
         let grain = self.grain;
-        let node = grain.cluster.node();
+        let node = grain.cluster.current_node();
         let mut earlier = None;
         let mut lookup = None;
         let mut retries = None;
@@ -243,7 +243,7 @@ impl QueueSender {
     async fn locate(&mut self, expect: Expect) -> Result<Pid, AttemptError> {
         let GrainRef { cluster, hash, identity, .. } = &self.grain;
         if self.lookup.is_none()
-            && let Some(cached) = cluster.node().pids.get(*hash, identity)
+            && let Some(cached) = cluster.current_node().pids.get(*hash, identity)
         {
             return Ok(cached.pid.clone());
         }
@@ -264,13 +264,13 @@ impl QueueSender {
         };
         let request = Request { target, message: name, data, context: message.context.clone() };
         if message.is_call {
-            let route = self.grain.cluster.node().peers.route(endpoint, Lane::Data, request, deadline);
+            let route = self.grain.cluster.current_node().peers.route(endpoint, Lane::Data, request, deadline);
             let (connection, request) = route.await.map_err(unreachable_failure)?;
             return Ok(Dispatched::Remote(connection.begin_call(&request, deadline).await?));
         }
         let connection = endpoint.connection(Lane::Data, deadline).await.map_err(unreachable_failure)?;
         connection.tell(request, self.grain.name(), deadline).await?;
-        self.grain.cluster.node().pids.add_recipient(self.grain.hash, &self.grain.identity, pid);
+        self.grain.cluster.current_node().pids.add_recipient(self.grain.hash, &self.grain.identity, pid);
         Ok(Dispatched::OneWay)
     }
 

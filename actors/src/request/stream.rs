@@ -61,7 +61,7 @@ impl GrainRef {
     pub(crate) async fn open_stream_unboxed(&self, message: &dyn Outgoing) -> Result<EncodedStream, RequestError> {
         let puller = Puller::open(self, message).await?;
         let (reader, stream) = EncodedStream::channel();
-        self.cluster.node().runtime.spawn(puller.run(reader));
+        self.cluster.current_node().runtime.spawn(puller.run(reader));
         Ok(stream)
     }
 
@@ -70,7 +70,7 @@ impl GrainRef {
     pub(crate) async fn follow_stream(&self, message: Box<dyn Outgoing + Send>) -> Result<EncodedStream, RequestError> {
         let first = Puller::open(self, &*message).await?;
         let (reader, stream) = EncodedStream::channel();
-        self.cluster.node().runtime.spawn(follower::Follower::new(self, message).run(first, reader));
+        self.cluster.current_node().runtime.spawn(follower::Follower::new(self, message).run(first, reader));
         Ok(stream)
     }
 }

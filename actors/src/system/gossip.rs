@@ -147,7 +147,7 @@ impl ClusterGossip {
     }
 
     pub(super) async fn ask<T>(&self, message: impl Fn(oneshot::Sender<T>) -> GossipMessage) -> Result<T, GossipError> {
-        let node = self.cluster.node();
+        let node = self.cluster.current_node();
         if node.role == Role::Client && !node.departure.is_withdrawn() {
             return Err(GossipError::NotAMember);
         }

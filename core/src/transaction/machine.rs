@@ -60,7 +60,7 @@ pub struct Machine<C, S, E> {
     /// A save of the running turn has finished, so that earlier commits have too.
     has_saved: bool,
     /// The grain's in-memory state differs from the stored state.
-    is_void: bool,
+    has_diverged: bool,
     has_deleted: bool,
     /// See [`is_suspended`](Self::is_suspended).
     is_suspended: bool,
@@ -124,7 +124,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
             unresolved: None,
             running: None,
             has_saved: false,
-            is_void: false,
+            has_diverged: false,
             has_deleted: false,
             is_suspended: false,
             has_plain_turns: false,
@@ -237,7 +237,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     /// Whether turns were lost, or the state is out of date. Nothing that the grain does may leave the member then.
     #[must_use]
     pub const fn is_void(&self) -> bool {
-        self.is_void || self.is_suspended
+        self.has_diverged || self.is_suspended
     }
 
     /// Whether the next turn has to wait until the machine is settled.
@@ -447,7 +447,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         }
         if is_stale {
             out.event(Event::FoundStale);
-            self.is_void = true;
+            self.has_diverged = true;
             self.shut(out);
         }
 

@@ -109,7 +109,7 @@ async fn shutdown_during_rejoin_stops_both_instances() {
             .provider(provider.clone());
         let (cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
         let address = context.address().clone();
-        context.node().fence(FenceReason::DeclaredDead { by: MemberId::new(1) });
+        context.current_node().fence(FenceReason::DeclaredDead { by: MemberId::new(1) });
         let deadline = Instant::now() + Duration::from_secs(30);
         while provider.seen()[0] < instances || provider.seen()[1] < 1 {
             assert!(Instant::now() < deadline, "never rejoins: {:?}", provider.seen());
@@ -129,9 +129,9 @@ async fn evicted_member_is_alive_only_if_it_rejoins() {
         let health = config.health();
         let (cluster, context) = ClusterActor::start_member(config).await.unwrap();
         if is_draining {
-            context.node().depart(Cause::Command { hosts: false, grace: STOP_TIMEOUT });
+            context.current_node().depart(Cause::Command { hosts: false, grace: STOP_TIMEOUT });
         }
-        context.node().fence(FenceReason::DeclaredDead { by: MemberId::new(1) });
+        context.current_node().fence(FenceReason::DeclaredDead { by: MemberId::new(1) });
         assert_eq!(health.alive().is_ok(), is_draining);
         assert_eq!(cluster.shutdown(Shutdown::immediate()).await.is_ok(), is_draining);
     }

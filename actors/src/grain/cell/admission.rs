@@ -57,7 +57,7 @@ impl Cell {
 
     /// `Some` if background work causes the activation. It keeps the load in that class, even if the sender gives up.
     pub(super) fn background_target(&self) -> Option<BackgroundTarget> {
-        let targets = &self.context.cluster.instance().background_targets;
+        let targets = &self.context.cluster.original_node().background_targets;
         targets.contains(&self.context.identity).then(|| targets.insert(&self.context.identity))
     }
 
@@ -65,7 +65,7 @@ impl Cell {
     ///
     /// If the first call may be shed, the load would be wasted. So this returns the permit of that call instead.
     pub(super) async fn admit_activation(&self, is_background: bool) -> Result<Option<AdmissionPermit>, Unresolved> {
-        let admission = &self.context.cluster.instance().admission;
+        let admission = &self.context.cluster.original_node().admission;
         // A grain that has moved could lose its memory.
         if !admission.limits_any() || self.context.is_arriving() {
             return Ok(None);
@@ -105,7 +105,7 @@ impl Cell {
             };
             let permit = tokio::select! {
                 biased;
-                permit = self.context.cluster.instance().admission.acquire(work, 0) => permit,
+                permit = self.context.cluster.original_node().admission.acquire(work, 0) => permit,
                 // The newest goes first, and a request without a deadline outlasts the caller that has caused it.
                 () = is_wanted_again, if deadline.is_none() => continue,
             };
@@ -136,7 +136,7 @@ impl Cell {
     }
 
     fn outage(&self) -> Option<String> {
-        let storage = self.context.cluster.instance().config.storage.as_ref()?;
+        let storage = self.context.cluster.original_node().config.storage.as_ref()?;
         storage.monitor().is_stalled().then(|| outage().to_string())
     }
 
@@ -157,7 +157,7 @@ impl Cell {
         };
         // Only the activation will show whether the grain serves from memory.
         let candidates = [work, work.with_own_queue(keyed.is_some())];
-        candidates.into_iter().find(|work| self.context.cluster.instance().admission.is_overloaded(*work))
+        candidates.into_iter().find(|work| self.context.cluster.original_node().admission.is_overloaded(*work))
     }
 
     async fn await_admission(&self, driver: &Driver, message: &Envelope, work: Work<'_>) -> bool {

@@ -66,7 +66,7 @@ impl Cell {
                  make one of the calls durable or one-way",
                 blocked.grain
             );
-            warn_throttled!(self.context.cluster.instance(), cause, "two grains await each other");
+            warn_throttled!(self.context.cluster.original_node(), cause, "two grains await each other");
             caller.fail(Failure::NotDelivered(NotDeliveredReason::Expired, cause));
         }
     }
@@ -76,7 +76,7 @@ impl Cell {
             return None;
         }
         awaited.iter().find(|GrainMethod { grain, .. }| {
-            let destination = || self.context.cluster.node().destination(grain);
+            let destination = || self.context.cluster.current_node().destination(grain);
             callers(call).iter().any(|caller| is_same_activation(caller, grain, destination))
         })
     }

@@ -116,7 +116,7 @@ impl Cell {
         // A part of an atomic call has no caller after it was cancelled, and must not run.
         let is_needed = |it: &Envelope| !(it.is_hint() || it.message == ATOMIC && it.is_one_way());
         let (one_way, calls): (Vec<_>, _) = queue.filter(is_needed).partition(Envelope::is_one_way);
-        self.context.cluster.instance().backlog.give_back(&self.context.identity, one_way);
+        self.context.cluster.original_node().backlog.give_back(&self.context.identity, one_way);
         calls
     }
 }

@@ -35,7 +35,7 @@ impl Cell {
                 failed(Outcome::Failed, &format_args!("the grain panicked: {}", running.panic));
             }
             Err(interruption) => {
-                let node = self.context.cluster.instance();
+                let node = self.context.cluster.original_node();
                 let identity = &self.context.identity;
                 warn_throttled!(node, %identity, message = %call.message, "a grain {interruption}");
                 failed(Outcome::Failed, &format_args!("the grain {interruption}"));

@@ -63,7 +63,7 @@ impl Cell {
 
     /// Delays the end of the activation until its at-most-once publications have left, unless it is stopped by force.
     pub(super) async fn await_publications(&self) {
-        let node = self.context.cluster.instance();
+        let node = self.context.cluster.original_node();
         if !self.has_reached(Phase::Aborted) {
             node.topics.work.await_publications(self.context.activation, node.config.request_timeout).await;
         }

@@ -50,7 +50,9 @@ impl Cell {
 
     fn is_exempt(&self) -> bool {
         let grain = &self.context.identity;
-        is_reserved(&grain.kind) || self.settings.is_local || self.context.cluster.instance().singletons.contains(grain)
+        is_reserved(&grain.kind)
+            || self.settings.is_local
+            || self.context.cluster.original_node().singletons.contains(grain)
     }
 
     fn awaits_first_message(&self) -> bool {

@@ -26,7 +26,7 @@ impl Cell {
     pub(super) fn spawn(self: Arc<Self>, start: TaskStart) {
         let cell = Arc::clone(&self);
         let mut task = CellTask { start: Some(start), end: TaskExit::Cancelled, cell: self };
-        cell.context.cluster.node().runtime.spawn(async move {
+        cell.context.cluster.current_node().runtime.spawn(async move {
             let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
             task.cell.lock().waker = Some(waker);
             let Some(start) = task.start.take() else { return };
@@ -77,7 +77,9 @@ impl Cell {
     /// The handle of a struct grain wraps this cell, and has the state.
     fn pack_parcel(&self) {
         let was_active = self.lock().activated;
-        if was_active && let Some(handle) = self.context.cluster.instance().activation_handle(self.context.activation) {
+        if was_active
+            && let Some(handle) = self.context.cluster.original_node().activation_handle(self.context.activation)
+        {
             handle.pack();
         }
     }
@@ -257,6 +259,6 @@ impl Drop for CellTask {
         cell.lock().waker = None;
         observer::activation_ended(&cell.context.identity, &ended);
         cell.context.ended(ended, cell.ending());
-        serve_backlog(cell.context.cluster.instance(), &cell.context.identity);
+        serve_backlog(cell.context.cluster.original_node(), &cell.context.identity);
     }
 }

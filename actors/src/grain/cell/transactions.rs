@@ -162,7 +162,7 @@ impl Cell {
     /// deactivation timeout would cut the tick off.
     #[cfg(feature = "serde")]
     fn deactivate_if_unused(&self) -> bool {
-        let node = self.context.cluster.instance();
+        let node = self.context.cluster.original_node();
         let mut inner = self.lock();
         let may_be_down = || node.config.storage.as_ref().is_some_and(|storage| storage.monitor().may_be_down());
         let is_reclaimed = std::mem::take(&mut inner.reclaim_sweeps) > 0 && !may_be_down();

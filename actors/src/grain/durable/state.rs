@@ -170,13 +170,13 @@ impl StateBinding {
             cluster: context.cluster.clone(),
             is_saved: false,
             schema,
-            limit: context.cluster.instance().config.max_state_size,
+            limit: context.cluster.original_node().config.max_state_size,
             entries: BTreeSet::new(),
         })
     }
 
     fn indexes(&self) -> impl Iterator<Item = &AnyIndex> {
-        self.cluster.instance().config.indexes.iter().filter(|index| index.id.kind == self.driver.grain().kind)
+        self.cluster.original_node().config.indexes.iter().filter(|index| index.id.kind == self.driver.grain().kind)
     }
 
     fn entries_of(&self, record: Option<&Record>) -> BTreeSet<Bytes> {

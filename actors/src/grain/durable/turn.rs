@@ -334,7 +334,7 @@ impl<'a> Later<'a> {
         });
         if replaces_own == Some(true) {
             warn_throttled!(
-                self.turn.context.cluster.instance(),
+                self.turn.context.cluster.original_node(),
                 identity = %self.turn.context.identity(),
                 "a turn schedules one call by two rules, and only the last applies: give each a name with named()"
             );

@@ -76,7 +76,7 @@ async fn panic_counts_as_a_failure_of_the_member() {
         let handle = async { tokio::spawn(call.await.unwrap().open(|_, answer| fail(answer, panics))).await };
         let (reply, handled) = tokio::join!(grain.request_encoded("test", Default::default()), handle);
         assert_eq!((reply.is_err(), handled.is_err()), (true, panics));
-        let served = context.node().telemetry.statistics.served.totals();
+        let served = context.current_node().telemetry.statistics.served.totals();
         assert_eq!(served.iter().map(|it| it.calls.failures()).sum::<u64>(), u64::from(panics));
     }
     cluster.shutdown(Shutdown::immediate()).await.unwrap();

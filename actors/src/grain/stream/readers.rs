@@ -23,7 +23,7 @@ impl Opening {
     pub(crate) fn watch_reader(&self, context: &GrainContext) -> impl Future<Output = ()> + use<> {
         let (sender, first_pull) = oneshot::channel();
         lock(&self.inbox).first_pull = Some(sender);
-        let node = Arc::clone(context.cluster.instance());
+        let node = Arc::clone(context.cluster.original_node());
         async move {
             match timeout(check_interval(&node) * MAX_SILENT_CHECKS, first_pull).await {
                 Ok(Ok(Some(reader))) => departure(&node, reader).await,
@@ -50,7 +50,7 @@ fn check_interval(node: &Node) -> Duration {
 }
 
 async fn watch(cluster: ClusterContext, reader: MemberId) {
-    let node = cluster.instance();
+    let node = cluster.original_node();
     let check = |entry: &ReaderNode| {
         let is_alive = lock(&entry.liveness).check(contact(&cluster, reader));
         if !is_alive {
@@ -68,7 +68,7 @@ async fn watch(cluster: ClusterContext, reader: MemberId) {
 fn contact(cluster: &ClusterContext, reader: MemberId) -> Contact {
     if cluster.is_alive(reader) {
         Contact::Member
-    } else if cluster.instance().peers.known(reader).is_some_and(|endpoint| endpoint.is_connected()) {
+    } else if cluster.original_node().peers.known(reader).is_some_and(|endpoint| endpoint.is_connected()) {
         Contact::Connected
     } else {
         Contact::Disconnected

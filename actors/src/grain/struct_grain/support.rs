@@ -105,7 +105,9 @@ impl Address {
         match name {
             Ok(()) => {}
             Err(NameError::Invalid(problem)) => self.name_error = Some(problem.into()),
-            Err(NameError::Ambiguous(problem)) => warn_throttled!(self.grain.cluster().node(), kind, "{problem}"),
+            Err(NameError::Ambiguous(problem)) => {
+                warn_throttled!(self.grain.cluster().current_node(), kind, "{problem}")
+            }
         }
         self
     }

@@ -39,7 +39,7 @@ async fn peer_is_stored_under_its_advertised_address() {
     let network = MemoryNetwork::new();
     let (met, context) = start(network.host("a"), "a", &[]).await;
     let (joiner, other) = start(AliasedHost(network.host("b"), "a:1"), "b", &["svc:1"]).await;
-    let endpoint = other.node().peers.known(context.id()).unwrap();
+    let endpoint = other.current_node().peers.known(context.id()).unwrap();
     assert!(endpoint.is_at(&"a:1".into()), "{endpoint:?}");
     for cluster in [met, joiner] {
         cluster.shutdown(Shutdown::immediate()).await.unwrap();
@@ -91,7 +91,7 @@ async fn reconnected_client_is_not_removed() {
     let (member, context) = start(network.host("a"), "a", &[]).await;
     let config = ClusterConfig::builder("test").network(Arc::new(network.host("c"))).seeds(["a:1"]);
     let (client, called) = ClusterActor::start_client(config.timing(Timing::test()).build().unwrap()).await.unwrap();
-    let peers = &context.node().peers;
+    let peers = &context.current_node().peers;
     let is_connected = || peers.known(called.id()).is_some_and(|endpoint| endpoint.is_connected());
     assert!(is_connected());
     peers.client_disconnected(called.id());
@@ -153,7 +153,7 @@ async fn evicted_member_is_notified_in_the_handshake() {
     }
     cut.store(true, Ordering::SeqCst);
     for context in [&a_context, &b_context] {
-        context.node().peers.forget(c_context.id(), "the test cuts it");
+        context.current_node().peers.forget(c_context.id(), "the test cuts it");
     }
     let eviction = async {
         let blocks = |context: &ClusterContext| context.topology().is_blocked(c_context.id());

@@ -68,7 +68,7 @@ impl Driver {
         }
         let remaining = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
         let limit = remaining.map_or(STALL_TIMEOUT, |remaining| STALL_TIMEOUT.min(remaining / 2));
-        let node = self.cluster.instance();
+        let node = self.cluster.original_node();
         let work = node.topics.work.begin(TopicWork::Publication(self.activation));
         node.runtime.spawn(async move {
             drop(timeout(limit, join_all(actions.publications)).await);

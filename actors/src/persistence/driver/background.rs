@@ -82,7 +82,7 @@ impl Driver {
         let (sender, permit) = oneshot::channel();
         inner.waiting.push(WaitingMessages { name: message.message.clone(), messages: [message].into(), permit });
         drop(inner);
-        spawn_boxed_on(&self.cluster.instance().runtime, Arc::clone(self).await_permit(needs, sender));
+        spawn_boxed_on(&self.cluster.original_node().runtime, Arc::clone(self).await_permit(needs, sender));
     }
 
     /// Takes the messages that a [`PERMITTED`] is for, and the permit for the first of them.
@@ -123,14 +123,14 @@ impl Driver {
     }
 
     fn request_of_kind(&self, limit: NonZeroUsize) -> Permit {
-        self.cluster.instance().permits.request(Limited::DurableCalls(self.grain.kind.clone()), limit)
+        self.cluster.original_node().permits.request(Limited::DurableCalls(self.grain.kind.clone()), limit)
     }
 
     /// Admission comes last, so that its permit is not held during another wait.
     async fn await_permit(self: Arc<Self>, needs: Needs, mut sender: oneshot::Sender<TurnPermit>) {
         let (mut turn, end_of_turn) = oneshot::channel();
         let acquire = async {
-            let isolation = self.cluster.instance().permits.isolate(needs.deaths).await;
+            let isolation = self.cluster.original_node().permits.isolate(needs.deaths).await;
             let of_kind = needs.limit.map(|limit| self.request_of_kind(limit));
             if let Some(permit) = &of_kind {
                 permit.granted().await;

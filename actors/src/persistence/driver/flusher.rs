@@ -159,7 +159,7 @@ impl Flusher<'_> {
 
     /// Returns only if it has parked the flush.
     async fn park_if_stuck(self) {
-        let departure = &self.driver.cluster.instance().departure;
+        let departure = &self.driver.cluster.original_node().departure;
         loop {
             let is_overdue = departure.has_ended(Activity::Flushes);
             let is_stuck = self.driver.lock().machine.should_park(self.driver.storage.monitor().had_outage());
@@ -196,7 +196,7 @@ impl Flusher<'_> {
     /// Called under the driver's lock after each input, with the times of the oldest unsaved change.
     pub(super) fn observe(self, before: Option<u64>, after: Option<u64>) {
         if before != after {
-            self.driver.cluster.instance().telemetry.metrics.unsaved_state_age.replace(before, after);
+            self.driver.cluster.original_node().telemetry.metrics.unsaved_state_age.replace(before, after);
         }
         self.state.progress.notify_waiters();
     }
@@ -208,7 +208,7 @@ impl Flusher<'_> {
             }
             Effect::Encode => {
                 let driver = Arc::clone(self.driver);
-                self.driver.cluster.instance().runtime.spawn(async move {
+                self.driver.cluster.original_node().runtime.spawn(async move {
                     if let Some(flusher) = driver.flusher() {
                         flusher.flush_when_admitted().await;
                     }
@@ -263,7 +263,7 @@ impl Flusher<'_> {
 }
 
 pub(super) fn report(driver: &Driver, event: Event<StorageError>) {
-    let node = driver.cluster.instance();
+    let node = driver.cluster.original_node();
     let identity = &driver.grain;
     match event {
         Event::Invalid(error) => node.telemetry.unhandled(ErrorSource::Flush, identity, "", &error),

@@ -37,7 +37,7 @@ impl Driver {
         if footprint.ignores_next_use.load(Relaxed) {
             footprint.ignores_next_use.store(false, Relaxed);
         } else {
-            footprint.last_use.store(self.cluster.instance().memory.next_use(), Relaxed);
+            footprint.last_use.store(self.cluster.original_node().memory.next_use(), Relaxed);
         }
     }
 
@@ -65,7 +65,7 @@ impl Driver {
             if missing == 0 {
                 return true;
             }
-            let available = Arc::clone(&self.cluster.instance().key_filter_memory);
+            let available = Arc::clone(&self.cluster.original_node().key_filter_memory);
             let Ok(permit) = available.try_acquire_many_owned(missing.try_into().unwrap_or(u32::MAX)) else {
                 return false;
             };
@@ -86,7 +86,7 @@ impl Driver {
     fn replace_estimate(&self, part: &AtomicUsize, bytes: usize) {
         let before = part.swap(bytes, Relaxed);
         if bytes > before {
-            self.cluster.instance().memory.grow(bytes - before);
+            self.cluster.original_node().memory.grow(bytes - before);
         }
     }
 

@@ -50,7 +50,7 @@ pub(super) enum Io {
 
 impl Driver {
     pub(super) fn spawn(self: &Arc<Self>, io: Io) {
-        self.cluster.instance().runtime.spawn(Arc::clone(self).run(io, None));
+        self.cluster.original_node().runtime.spawn(Arc::clone(self).run(io, None));
     }
 
     /// Like [`spawn`](Self::spawn), but a commit first waits for a permit that replaces the suspended one.
@@ -60,11 +60,11 @@ impl Driver {
             return self.spawn(io);
         }
         let this = Arc::clone(self);
-        spawn_boxed_on(&self.cluster.instance().runtime, async move {
+        spawn_boxed_on(&self.cluster.original_node().runtime, async move {
             let permit = tokio::select! {
                 biased;
                 permit = suspended.acquire_again() => permit,
-                () = this.cluster.instance().departure.end_of(Activity::Commits) => None,
+                () = this.cluster.original_node().departure.end_of(Activity::Commits) => None,
                 () = this.expedited() => None,
                 () = this.outage_blocks_memory() => None,
                 () = sleep(MAX_COMMIT_DELAY) => None,
@@ -76,7 +76,7 @@ impl Driver {
     /// The timer does not keep the driver alive.
     pub(super) fn submit_after(self: &Arc<Self>, delay: u64, input: fn() -> Input) {
         let this = Arc::downgrade(self);
-        self.cluster.instance().runtime.spawn(async move {
+        self.cluster.original_node().runtime.spawn(async move {
             sleep(Duration::from_millis(delay)).await;
             if let Some(this) = this.upgrade() {
                 this.submit(this.lock(), input());
@@ -178,7 +178,7 @@ impl Driver {
         let committed = {
             // Pinned, so that this future holds only one copy of it.
             let commit = pin!(self.commit(write));
-            self.cluster.instance().departure.during(Activity::Commits, commit).await
+            self.cluster.original_node().departure.during(Activity::Commits, commit).await
         };
         let withdrawn = || CommitError::Unknown(StorageError::Failed("this member has withdrawn".into()));
         let appended = committed.ok_or_else(withdrawn)??;
@@ -258,7 +258,7 @@ impl Driver {
     }
 
     fn report_failed_statement(&self, error: &GrainError, sql: &[Sql]) {
-        let node = self.cluster.instance();
+        let node = self.cluster.original_node();
         if !error.is_final() {
             let statements: Vec<_> = sql.iter().take(10).map(Sql::text).collect();
             warn_throttled!(node, identity = %self.grain, %error, ?statements, "a turn failed to commit");
@@ -269,7 +269,7 @@ impl Driver {
     /// Fails unless this member still holds its lease, or soon regains it. Otherwise the commit may have been applied
     /// after the grain's next owner loaded the state, which would answer without a write that was acknowledged here.
     pub(super) async fn confirm_membership(&self) -> Result<(), StorageError> {
-        let node = self.cluster.instance();
+        let node = self.cluster.original_node();
         let began = Instant::now();
         let mut now = began;
         while node.lease.may_be_evicted(now) {

@@ -311,7 +311,7 @@ impl Participant<'_> {
         }
         // The grain need not wait for that answer, since its own part is stored.
         let driver = Arc::clone(self.0);
-        self.0.cluster.instance().runtime.spawn(async move {
+        self.0.cluster.original_node().runtime.spawn(async move {
             let answer = if_stored.await;
             driver.answer_after_publications(*publications.unwrap_or_default(), reply, deadline, answer);
         });

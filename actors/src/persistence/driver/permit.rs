@@ -41,7 +41,7 @@ pub(super) struct LimitPermits {
 impl Driver {
     #[inline]
     pub(crate) fn admission(&self) -> &Arc<Admission> {
-        &self.cluster.instance().admission
+        &self.cluster.original_node().admission
     }
 
     /// The work of a direct call or a one-way message that is not wrapped, or of a tick.
@@ -176,7 +176,7 @@ impl Driver {
     }
 
     fn work_of_activation(&self) -> Work<'_> {
-        if self.cluster.instance().background_targets.contains(&self.grain) {
+        if self.cluster.original_node().background_targets.contains(&self.grain) {
             Work::background_activation(&self.grain.kind)
         } else {
             Work::activation(&self.grain.kind, None)

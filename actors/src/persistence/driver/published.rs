@@ -84,7 +84,7 @@ impl Driver {
             None => self.position_in(topic).await?,
         };
         let activated = self.lock().machine.activated().unwrap_or_else(wall_clock);
-        let suspect_until = activated.min(self.cluster.instance().last_departure());
+        let suspect_until = activated.min(self.cluster.original_node().last_departure());
         Ok(SubscriberState { position, deferred, suspect_until })
     }
 
@@ -94,7 +94,7 @@ impl Driver {
         let Some(update) = cache.begin_read(&topic.identity) else { return };
         let this = Arc::clone(self);
         let topic = topic.clone();
-        let read = self.cluster.instance().runtime.spawn(async move {
+        let read = self.cluster.original_node().runtime.spawn(async move {
             this.settled().await;
             let keys = SubscriberKeys::new(&this.grain, &topic);
             let rows = this.storage.first_rows(keys.range(), SubscriberKeys::ROWS).await;

@@ -15,7 +15,7 @@ use crate::persistence::index_status::outdate_unknown;
 impl Driver {
     /// Precedes the load of a state. It counts as a load, or all activations of a new member would begin at once.
     pub(crate) async fn check_indexes(&self) -> Result<(), StorageError> {
-        let node = self.cluster.instance();
+        let node = self.cluster.original_node();
         let _permit = (!node.has_checked_indexes.load(Ordering::Acquire)).then(|| self.count_load());
         outdate_unknown(node, &self.storage).await
     }

@@ -158,7 +158,7 @@ impl Recovery<'_> {
             biased;
             _ = struct_grain.ended.wait() => return false,
             () = self.0.finish() => {}
-            _ = self.0.cluster.instance().departure.during(Activity::Commits, timed_out) => {
+            _ = self.0.cluster.original_node().departure.during(Activity::Commits, timed_out) => {
                 if let Some(flusher) = self.0.flusher() {
                     flusher.park();
                 }
@@ -179,7 +179,7 @@ impl Recovery<'_> {
         let is_in_memory = inner.machine.durability() != Some(Durability::Stored) && !inner.machine.has_deleted();
         if std::mem::take(&mut inner.holds_memory) && is_in_memory && !inner.is_arriving {
             drop(inner);
-            self.0.cluster.instance().telemetry.report_loss(
+            self.0.cluster.original_node().telemetry.report_loss(
                 Loss::MemoryState,
                 &self.0.grain,
                 &"its activation has ended",
@@ -262,7 +262,7 @@ pub(super) fn report(driver: &Driver, event: Event<StorageError>) {
         Event::Retried(error) => (error, "changes could not be stored, and are retried"),
     };
     let error = GrainError::from(after_activation(error));
-    let node = driver.cluster.instance();
+    let node = driver.cluster.original_node();
     warn_throttled!(node, identity = %driver.grain, %error, "{problem}");
     node.telemetry.failure(&driver.grain, "", Outcome::Failed, &error);
 }

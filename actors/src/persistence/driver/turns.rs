@@ -281,11 +281,12 @@ impl Driver {
     async fn stored_index_entries(self: &Arc<Self>) -> Result<Vec<Bytes>, StorageError> {
         let record = self.load().await?;
         // Any node deletes a grain that cannot activate, but only a host of its kind has the index functions.
-        if record.is_some() && !self.cluster.instance().me.kinds.contains(&*self.grain.kind) {
+        if record.is_some() && !self.cluster.original_node().me.kinds.contains(&*self.grain.kind) {
             return self.record_failure(Box::pin(scan_entries(&self.storage, &self.grain)).await);
         }
 
-        let indexes = self.cluster.instance().config.indexes.iter().filter(|index| index.id.kind == self.grain.kind);
+        let indexes =
+            self.cluster.original_node().config.indexes.iter().filter(|index| index.id.kind == self.grain.kind);
         let mut entries = index::entries(self.telemetry(), indexes.clone(), &self.grain.identity, record.as_ref());
         entries.extend(index::entries_of_versions(self.telemetry(), indexes, &self.grain.identity, record.as_ref()));
         Ok(entries.into_iter().collect())
@@ -421,7 +422,7 @@ impl Driver {
         match answer {
             Ok(Reply { message, data }) => Outcome::Returned { name: message.as_str().into(), data: data.clone() },
             Err(error) if is_interrupted && !error.is_final() && error.code != ErrorCode::Panicked => {
-                let node = self.cluster.instance();
+                let node = self.cluster.original_node();
                 warn_throttled!(node, identity = %self.grain, %error, "a turn failed because of the storage backend");
                 Outcome::Interrupted
             }

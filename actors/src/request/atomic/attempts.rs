@@ -58,8 +58,9 @@ impl<'a> Attempts<'a> {
     /// Sends attempts to the first grain until one has a final answer, or no time is left.
     pub(super) async fn run(&mut self, is_idempotent: bool, are_located: bool) -> Result<Reply, RequestError> {
         let cluster = self.cluster;
-        let clock = cluster.node().clock;
-        let mut request = Request::new(clock.at(self.deadline), cluster.node().config.timing.retry, is_idempotent);
+        let clock = cluster.current_node().clock;
+        let mut request =
+            Request::new(clock.at(self.deadline), cluster.current_node().config.timing.retry, is_idempotent);
         let mut activate = if are_located { Activate::None } else { Activate::Unknown };
         loop {
             let error = match self.attempt(activate).await {
@@ -80,7 +81,7 @@ impl<'a> Attempts<'a> {
             if Instant::now() >= self.deadline {
                 return Err(final_error(&self.call, error, earlier, attempts));
             }
-            cluster.node().telemetry.metrics.atomic_retries.add_one();
+            cluster.current_node().telemetry.metrics.atomic_retries.add_one();
             activate = Activate::All;
         }
     }

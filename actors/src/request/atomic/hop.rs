@@ -44,7 +44,7 @@ impl Hop {
     /// The frame limit also applies within a node, so that the outcome does not depend on placement.
     pub(crate) async fn send(&mut self, call: &AtomicCall, deadline: Instant) -> Result<Reply, RequestError> {
         let message = Payload::encode(call);
-        let limit = self.0.cluster.node().peers.local().config().frame_limit;
+        let limit = self.0.cluster.current_node().peers.local().config().frame_limit;
         if message.len() > limit {
             return Err(RequestError::TooLarge { bytes: message.len(), limit });
         }
@@ -63,7 +63,7 @@ pub(crate) async fn probe(cluster: &ClusterContext, grain: &ClusterIdentity, pro
 
 /// Whether the PID cache has an activation of the grain that is not known to be loading.
 pub(super) fn is_located(grain: &GrainRef) -> bool {
-    grain.cluster.node().pids.get(grain.hash, &grain.identity).is_some_and(|cached| match &cached.pid {
+    grain.cluster.current_node().pids.get(grain.hash, &grain.identity).is_some_and(|cached| match &cached.pid {
         Pid::Local { handle, .. } => !handle.status().is_activating,
         Pid::Remote { .. } => true,
     })

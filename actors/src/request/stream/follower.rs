@@ -26,7 +26,7 @@ impl Follower {
         Self {
             grain: GrainRef { metadata: grain.metadata.inheriting(&Running::metadata()), ..grain.clone() },
             message,
-            backoff: FollowerBackoff::new(grain.cluster.node().config.timing.retry),
+            backoff: FollowerBackoff::new(grain.cluster.current_node().config.timing.retry),
         }
     }
 
@@ -61,7 +61,7 @@ impl Follower {
     async fn reopen(&mut self) -> Result<Puller, RequestError> {
         loop {
             self.back_off().await;
-            let node = self.grain.cluster.node();
+            let node = self.grain.cluster.current_node();
             match node.departure.during(Activity::Streams, Puller::open(&self.grain, &*self.message)).await {
                 Some(Err(error)) if is_transient(&error) => {
                     let identity = &self.grain.identity;
@@ -79,7 +79,7 @@ impl Follower {
     async fn back_off(&mut self) {
         let delay = self.backoff.next_delay(random());
         if !delay.is_zero() {
-            let mut views = self.grain.cluster.node().view_applied.subscribe();
+            let mut views = self.grain.cluster.current_node().view_applied.subscribe();
             drop(timeout(delay, views.changed()).await);
         }
     }

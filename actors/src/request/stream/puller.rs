@@ -52,7 +52,7 @@ impl Puller {
             return Err(RequestError::UnexpectedReply { expected: "a stream".into(), problem });
         };
 
-        let node = Arc::clone(grain.cluster.node());
+        let node = Arc::clone(grain.cluster.current_node());
         let member = opened.sender().filter(|member| *member != node.me.id);
         Ok(Self {
             grain: grain.without_options().idempotent().deadline(RENEWAL_INTERVAL + node.config.request_timeout),
@@ -153,7 +153,7 @@ async fn pass_on(batch: Option<(mpsc::Permit<'_, Box<Pulled>>, Box<Pulled>)>) {
 
 /// Each stream has a pull in flight, and the other calls to its member need a share of the connection.
 fn count_stream(grain: &GrainRef) -> Result<Option<Counted<MemberId>>, RequestError> {
-    let node = grain.cluster.node();
+    let node = grain.cluster.current_node();
     let limit = node.peers.local().config().window.div_ceil(4) * 3;
     let owner = node.owner(&grain.identity).map(|owner| owner.id).filter(|owner| *owner != node.me.id);
     owner.map(|owner| node.streams.enter(owner, limit).ok_or(RequestError::Overloaded)).transpose()
@@ -161,7 +161,7 @@ fn count_stream(grain: &GrainRef) -> Result<Option<Counted<MemberId>>, RequestEr
 
 /// Postpones the [`redirect`](crate::request::redirect) of the grain.
 fn pin_activation(grain: &GrainRef) -> Option<Counted<u64>> {
-    let node = grain.cluster.node();
+    let node = grain.cluster.current_node();
     if node.me.kinds.contains(grain.identity.kind.as_str()) {
         return None;
     }

@@ -36,7 +36,9 @@ impl Health {
         match &**self.0.load() {
             HealthPhase::Starting => Ok(()),
             HealthPhase::Running(context) => match context.health() {
-                Err(fenced @ Unhealthy::Fenced(_)) if context.node().departure.state().exit_cause().is_some() => {
+                Err(fenced @ Unhealthy::Fenced(_))
+                    if context.current_node().departure.state().exit_cause().is_some() =>
+                {
                     Err(fenced)
                 }
                 _ => Ok(()),
@@ -66,7 +68,7 @@ impl Health {
     ///   [withdrawn](Unhealthy::Withdrawn).
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        self.context().map(|context| warnings(context.node())).unwrap_or_default()
+        self.context().map(|context| warnings(context.current_node())).unwrap_or_default()
     }
 
     /// The node's context. None before the node has joined, and after it has stopped.

@@ -136,7 +136,7 @@ impl Operator {
             |other: &&Member| other.id != member.id && kinds(&member).any(|kind| other.kinds.contains(kind));
         let takers = topology.members().iter().filter(takes_over).map(|other| other.address.clone()).collect();
 
-        let timing = &self.cluster.node().config.timing.membership;
+        let timing = &self.cluster.current_node().config.timing.membership;
         let deactivation = Duration::from_secs_f64(grains as f64 / GRAINS_PER_SECOND).min(self.grace);
         Ok(DrainPlan {
             grains,
@@ -184,7 +184,7 @@ impl Operator {
     #[doc(alias = "deactivate")]
     pub async fn end(&self, grain: impl Into<ClusterIdentity>) -> Result<(), OperatorError> {
         let grain = grain.into();
-        self.send(owner(self.cluster.node(), &grain)?, CommandAction::Deactivate(grain)).await
+        self.send(owner(self.cluster.current_node(), &grain)?, CommandAction::Deactivate(grain)).await
     }
 
     /// Asks a member to rejoin in the wanted state, unless it is in that state. Returns the next instance at its
@@ -207,7 +207,7 @@ impl Operator {
                 sleep(REJOIN_POLL_INTERVAL).await;
             }
         };
-        let join_timeout = self.cluster.node().config.timing.membership.join_timeout;
+        let join_timeout = self.cluster.current_node().config.timing.membership.join_timeout;
         let limit = self.grace.saturating_add(GRACE_EXTENSION + join_timeout * 3);
         timeout(limit, rejoined).await.map_err(|_| OperatorError::NotBack(limit))
     }
@@ -219,7 +219,8 @@ impl Operator {
             grace: milliseconds(self.grace),
             action: Some(action),
         };
-        let response = ask(self.cluster.node(), member, AdminRequest::new(AdminRequestBody::Command(command))).await?;
+        let response =
+            ask(self.cluster.current_node(), member, AdminRequest::new(AdminRequestBody::Command(command))).await?;
         match response.refusal {
             Some(refusal) => Err(refused(refusal)),
             None => Ok(()),

@@ -46,7 +46,7 @@ impl ClusterContext {
 
     #[inline(never)]
     fn report_boxed(&self, wanted: Wanted) -> SyncFuture<'_, NodeReport> {
-        Box::pin(async move { translated(request::node_report::report(self.node(), wanted).await) })
+        Box::pin(async move { translated(request::node_report::report(self.current_node(), wanted).await) })
     }
 
     /// Requests the report of a member.
@@ -54,7 +54,7 @@ impl ClusterContext {
     /// # Errors
     /// See [`ReportError`].
     pub async fn report_of(&self, member: MemberId, wanted: Wanted) -> Result<NodeReport, ReportError> {
-        let response = ask(self.node(), member, AdminRequest::new(AdminRequestBody::Node(wanted))).await?;
+        let response = ask(self.current_node(), member, AdminRequest::new(AdminRequestBody::Node(wanted))).await?;
         Ok(translated(response.node.unwrap_or_default()))
     }
 
@@ -71,7 +71,7 @@ impl ClusterContext {
     ) -> Result<NodeReport, ReportError> {
         let admin_request =
             AdminRequest { client: node.to_string(), ..AdminRequest::new(AdminRequestBody::Node(wanted)) };
-        let response = ask(self.node(), member, admin_request).await?;
+        let response = ask(self.current_node(), member, admin_request).await?;
         Ok(translated(response.node.unwrap_or_default()))
     }
 
@@ -80,7 +80,7 @@ impl ClusterContext {
     /// # Errors
     /// See [`ReportError`].
     pub async fn grain_report(&self, grain: impl Into<ClusterIdentity>) -> Result<GrainReport, ReportError> {
-        let node = self.node();
+        let node = self.current_node();
         let grain = grain.into();
         let owner = request::owner(node, &grain)?;
         let response = ask(node, owner, AdminRequest::new(AdminRequestBody::Grain(grain))).await?;

@@ -75,7 +75,7 @@ pub(super) async fn compare_storages(cluster: ClusterContext, storage: ControlSt
         if let GossipUpdate::Set { member, value } = update
             && value != own
         {
-            cluster.node().telemetry.event(ClusterEvent::OtherStorage { member });
+            cluster.current_node().telemetry.event(ClusterEvent::OtherStorage { member });
         }
     }
 }

@@ -128,10 +128,10 @@ impl Actor for ReminderActor {
                     finished?;
                 }
                 // Calls in flight continue while this member drains its grains.
-                if state.cluster.node().departure.has_stopped_serving() {
+                if state.cluster.current_node().departure.has_stopped_serving() {
                     return Ok(());
                 }
-                let waiting = state.cluster.instance().admission.backlog_of(Work::NO_KIND);
+                let waiting = state.cluster.original_node().admission.backlog_of(Work::NO_KIND);
                 if state.calls.len() + LEASE_BATCH <= MAX_CALLS && waiting < MAX_WAITING {
                     let lease = lease_due(myself.clone(), state.storage.clone());
                     state.calls.spawn(supervised("reminder poll", lease, myself, ReminderMessage::Panicked));
@@ -156,7 +156,7 @@ impl Actor for ReminderActor {
             ReminderMessage::Finish => {
                 state.finishing.cancel();
                 // A member that withdraws would only wait for the backend.
-                state.is_graceful = !state.cluster.instance().departure.has_lost_storage();
+                state.is_graceful = !state.cluster.original_node().departure.has_lost_storage();
                 return Ok(());
             }
         }
@@ -225,7 +225,7 @@ async fn deliver(
         return;
     }
 
-    let node = Arc::clone(cluster.node());
+    let node = Arc::clone(cluster.current_node());
     let admitted = admit(&node, &storage, &grain, &reminder);
     // Without a permit, the reminder is left to its next lease.
     let Some(mut permit) = lease.await_permit(LEASE_DURATION / 2, admitted).await else { return };

@@ -48,7 +48,7 @@ pub(crate) async fn sweep(cluster: ClusterContext, storage: Store) {
             match response {
                 Ok(response) => in_flight.extend(slots.respond(machine, response).map(&execute)),
                 Err(NoTransactions) => {
-                    lock(&cluster.instance().telemetry.durable_calls).slots = CountedCalls::ALL_SLOTS;
+                    lock(&cluster.original_node().telemetry.durable_calls).slots = CountedCalls::ALL_SLOTS;
                     return;
                 }
             }
@@ -142,7 +142,7 @@ impl Slots<'_> {
                 }
             }
         }
-        gauges.publish(&self.cluster.instance().telemetry);
+        gauges.publish(&self.cluster.original_node().telemetry);
     }
 }
 
@@ -170,7 +170,7 @@ impl RunningMachine {
             return None;
         }
         for event in out.drain_events() {
-            report(cluster.instance(), event);
+            report(cluster.original_node(), event);
         }
 
         let requests: Vec<_> = out.drain_effects().collect();
@@ -182,7 +182,7 @@ impl RunningMachine {
 impl Machine {
     fn all(cluster: &ClusterContext, slot: u8) -> Vec<Self> {
         let upkeep = |job| Box::new(Upkeep::new(job, slot, random()));
-        let retention = milliseconds(cluster.instance().config.idempotency_retention);
+        let retention = milliseconds(cluster.original_node().config.idempotency_retention);
         let mut all = Vec::from(Sweep::ALL.map(|sweep| Self::Sweeper(sweep, Sweeper::new(sweep, slot))));
         all.extend(Job::CALLS.map(|job| Self::Calls(upkeep(job))));
         all.push(Self::Answers(upkeep(Job::Answers { retention })));

@@ -43,7 +43,7 @@ struct TakenState {
 /// Leaves the state of an activation that is ending, and activates the next one, because this member may be leaving.
 /// If that does not take the state, grains miss `undelivered` messages.
 pub(super) fn leave(context: &GrainContext, state: &impl Message, undelivered: u64) {
-    let node = Arc::clone(context.cluster().instance());
+    let node = Arc::clone(context.cluster().original_node());
     let topic = context.cluster().grain(context.identity()).idempotent().deadline(STATE_TIMEOUT);
     let epoch = context.epoch();
     node.topics.handovers.insert(topic.identity().identity.clone(), epoch, state.encode_to_vec().into());
@@ -68,7 +68,7 @@ pub(super) fn leave(context: &GrainContext, state: &impl Message, undelivered: u
 /// Takes the state that the previous activation has left, if any. `holder_timeout` replaces [`PART_TIMEOUT`] for the
 /// members that are likely to have it: those that are leaving, or all if this one has just joined.
 pub(super) async fn take<S: Message + Default>(context: &GrainContext, holder_timeout: Duration) -> Option<S> {
-    let node = context.cluster().instance();
+    let node = context.cluster().original_node();
     let topology = context.cluster().topology();
     let has_just_joined = node.clock.now().since_origin() < JOIN_PERIOD;
     let ask = |member| {

@@ -58,7 +58,7 @@ impl ClusterContext {
     /// Waits until every member that answers has the topology of this node, so that all publish to the same activation
     /// of a topic.
     async fn agreed_topology(&self) {
-        let node = self.node();
+        let node = self.current_node();
         loop {
             let view = self.topology();
             let hash = view.hash().get();
@@ -102,12 +102,12 @@ impl ClusterContext {
     fn subscribe_grain_boxed(&self, topic: String, grain: ClusterIdentity) -> SyncFuture<'_, Result<(), RequestError>> {
         Box::pin(async move {
             grain.validate()?;
-            if self.node().config.hosting.is_local(&grain.kind) {
+            if self.current_node().config.hosting.is_local(&grain.kind) {
                 return Err(RequestError::Rejected(local::unsupported(&grain.kind, local::SUBSCRIBE)));
             }
             if !grains::store(self, &topic, &grain, SubscriptionChange::Subscribe).await? {
                 warn_throttled!(
-                    self.node(),
+                    self.current_node(),
                     topic,
                     %grain,
                     "this subscription will end if the topic's member crashes: to store it, add a storage backend"

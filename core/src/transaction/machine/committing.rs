@@ -99,7 +99,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
                 self.roll_back(cause, outcome, &error, now, out);
             }
             (CommitError::Conflict(error), kind) => {
-                self.is_void |= *kind != BatchKind::Release;
+                self.has_diverged |= *kind != BatchKind::Release;
                 self.fail(error, out);
             }
             (CommitError::NotStored(error) | CommitError::Unknown(error) | CommitError::Statement(error, _), _) => {
@@ -120,7 +120,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
             Some(found) if self.version.is_pending(found) => self.confirm(&[], environment, out),
             Some(found) if self.version.give_up(found, environment.now) => self.reject_batch(*error, out),
             _ => {
-                self.is_void = true;
+                self.has_diverged = true;
                 self.fail(*error, out);
             }
         }
@@ -144,7 +144,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     fn note_dropped(&mut self, batch: &Batch<Waiter<C, E>, S>, out: &mut Out<C, S, E>) {
         self.recovery.clear();
         if batch.has_turn {
-            self.is_void = true;
+            self.has_diverged = true;
             self.drop_dependent_changes(out);
         }
     }

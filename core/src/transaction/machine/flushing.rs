@@ -136,7 +136,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     }
 
     fn parked(&mut self, out: &mut Out<C, S, E>) {
-        self.is_void |= self.pipeline.has_turn();
+        self.has_diverged |= self.pipeline.has_turn();
         self.drop_dependent_changes(out);
         self.write_behind = None;
         self.status = Status::Broken;

@@ -72,7 +72,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
 
     /// Answers a read that has waited for a failed commit. All turns before that one are stored.
     pub(super) fn read_restored(&self, caller: C, out: &mut Out<C, S, E>) {
-        let snapshot = self.snapshot.clone().filter(|_| !self.is_void);
+        let snapshot = self.snapshot.clone().filter(|_| !self.has_diverged);
         out.effect(Effect::Reply(caller, snapshot.map_or(Verdict::Aborted, Verdict::Read)));
     }
 

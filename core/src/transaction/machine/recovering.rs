@@ -39,7 +39,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     /// The state with exactly the turns that have taken effect. `None` while the outcome of one is unknown.
     #[must_use]
     pub fn exact_snapshot(&self) -> Option<&Snapshot> {
-        self.snapshot.as_ref().filter(|_| !self.is_broken() && !self.is_void && !self.pipeline.has_turn())
+        self.snapshot.as_ref().filter(|_| !self.is_broken() && !self.has_diverged && !self.pipeline.has_turn())
     }
 
     /// `None` if a failed commit ends the activation.
@@ -191,7 +191,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
                 self.undo(&conflict, out);
             }
             Ok(_) => {
-                self.is_void = true;
+                self.has_diverged = true;
                 if self.is_flushing() {
                     self.lose_unsaved(Some(E::clone(&conflict)), out);
                 }

@@ -200,7 +200,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
             return;
         }
         if !self.is_open() {
-            self.is_void = true;
+            self.has_diverged = true;
             out.effect(Effect::Reply(caller, Verdict::Aborted));
             return;
         }
@@ -283,7 +283,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
                 batch.result.clone_from(&self.snapshot);
                 batch.waiters.push((caller, verdict));
             }
-            None => out.effect(Effect::Reply(caller, if self.is_void { Verdict::Aborted } else { verdict })),
+            None => out.effect(Effect::Reply(caller, if self.has_diverged { Verdict::Aborted } else { verdict })),
         }
     }
 

@@ -26,7 +26,7 @@ use super::connect::ConnectError;
 use super::database::Database;
 use super::failure::{Failure, Fault};
 use super::pool::bulkhead::Demand;
-use super::pool::{Lease, RECONNECT_BACKOFF};
+use super::pool::{Checkout, RECONNECT_BACKOFF};
 use super::statement::{Access, Session, Work};
 use super::worker_pool::{WorkerPool, WorkerPoolId};
 use crate::caller::budget::Budget;
@@ -253,7 +253,7 @@ impl<B: Batching> CompartmentBatcher<B> {
     }
 
     /// Returns a connection, and the server that it leads to.
-    async fn connect(&self) -> Result<(Lease, Arc<Database>), ConnectError> {
+    async fn connect(&self) -> Result<(Checkout, Arc<Database>), ConnectError> {
         let connections = &self.database.connections;
         // A commit on a worker may need a connection to the coordinator too, for its numbers.
         if B::ACCESS == Access::Write && self.compartment.sql.is_none() {
@@ -261,9 +261,9 @@ impl<B: Batching> CompartmentBatcher<B> {
         }
         let demand = Demand { access: B::ACCESS, compartment: self.compartment };
         if let Some(worker) = self.worker_of_next_batch()
-            && let Some(lease) = Box::pin(worker.try_get(demand)).await
+            && let Some(checkout) = Box::pin(worker.try_get(demand)).await
         {
-            return Ok((lease, Arc::clone(&worker.database)));
+            return Ok((checkout, Arc::clone(&worker.database)));
         }
         Ok((connections.try_get(demand).await?, Arc::clone(&self.database)))
     }
@@ -293,7 +293,7 @@ impl<B: Batching> CompartmentBatcher<B> {
         }
     }
 
-    async fn send(&self, lease: Lease, server: &Arc<Database>, batch: Vec<Queued<Waiting<B>>>) {
+    async fn send(&self, checkout: Checkout, server: &Arc<Database>, batch: Vec<Queued<Waiting<B>>>) {
         let mut requests = Vec::with_capacity(batch.len());
         let mut callers = Vec::with_capacity(batch.len());
         for Queued { item, weight, budget } in batch {
@@ -303,8 +303,8 @@ impl<B: Batching> CompartmentBatcher<B> {
 
         let batch = Batch { batching: Arc::clone(&self.batching), requests };
         let sent = Instant::now();
-        let is_worker = lease.session().is_worker;
-        let error = match server.send(lease, &batch).await {
+        let is_worker = checkout.session().is_worker;
+        let error = match server.send(checkout, &batch).await {
             Ok(responses) => {
                 self.record_response(server, sent);
                 for (caller, response) in callers.into_iter().zip(responses) {
@@ -367,9 +367,9 @@ impl<B: Batching> SenderTask<B> {
                 sleep(linger).await;
             }
             match batcher.connect().await {
-                Ok((lease, server)) => {
+                Ok((checkout, server)) => {
                     let batch = batcher.take(*id);
-                    if batch.is_empty() { lease.release() } else { batcher.send(lease, &server, batch).await }
+                    if batch.is_empty() { checkout.release() } else { batcher.send(checkout, &server, batch).await }
                 }
                 Err(ConnectError { kind, text }) => {
                     fail(batcher.lock().remove(|request| !kind.is_retried(&request.budget)), &text);

@@ -14,7 +14,7 @@ use super::compartment::Compartment;
 use super::failure::{Failure, Fault, Suspicion};
 use super::pool::abandoned::CHECK_INTERVAL;
 use super::pool::bulkhead::Demand;
-use super::pool::{ConnectionPool, Lease};
+use super::pool::{Checkout, ConnectionPool};
 use super::round_trip::RoundTrip;
 use super::statement::{Access, Statement, Values, Work};
 use crate::caller::budget::Budget;
@@ -51,11 +51,11 @@ impl Database {
         let mut backoff = BACKOFF.delay(0);
         let mut suspicion = Suspicion::default();
         loop {
-            let lease = self.connections.get(demand, budget).await.map_err(StorageError::Unavailable)?;
+            let checkout = self.connections.get(demand, budget).await.map_err(StorageError::Unavailable)?;
             let this = Arc::clone(self);
             let sent = Arc::clone(&work);
             // Spawn a task, so that cancelling the caller cannot leave a connection in the middle of a statement.
-            let response = tokio::spawn(async move { this.send(lease, &*sent).await }).await;
+            let response = tokio::spawn(async move { this.send(checkout, &*sent).await }).await;
 
             let now = Instant::now();
             let is_last_attempt = now + backoff >= budget.outage_deadline;
@@ -103,27 +103,27 @@ impl Database {
         if output.affected == 0 { Err(StorageError::StaleWriter) } else { Ok(()) }
     }
 
-    pub(super) async fn send<W: Work>(self: &Arc<Self>, lease: Lease, work: &W) -> Result<W::Response, Fault> {
+    pub(super) async fn send<W: Work>(self: &Arc<Self>, checkout: Checkout, work: &W) -> Result<W::Response, Fault> {
         let abandoned = &self.connections.abandoned;
         let response = async {
             if !abandoned.is_empty() {
-                Box::pin(abandoned.check(lease.session())).await.map_err(Failure::before_changes)?;
+                Box::pin(abandoned.check(checkout.session())).await.map_err(Failure::before_changes)?;
             }
-            lease.session().configure().await?;
-            work.run(lease.session()).await
+            checkout.session().configure().await?;
+            work.run(checkout.session()).await
         };
         let response = response.await;
-        let response = check_replicated(&lease).and(response);
+        let response = check_replicated(&checkout).and(response);
 
         match &response {
             Err(failure) if failure.closes_connection => {
-                if abandoned.add(lease.fail()) {
+                if abandoned.add(checkout.fail()) {
                     tokio::spawn(monitor(Arc::downgrade(self)).boxed());
                 }
             }
-            _ if self.connections.is_over_limit() => lease.close(),
-            _ if work.changes_session() => Box::pin(lease.replace()).await,
-            _ => lease.release(),
+            _ if self.connections.is_over_limit() => checkout.close(),
+            _ if work.changes_session() => Box::pin(checkout.replace()).await,
+            _ => checkout.release(),
         }
         if let Err(Failure { fault: Fault::Retryable(_) | Fault::UnknownOutcome(_), .. }) = &response {
             self.check_requested.notify_one();
@@ -133,8 +133,8 @@ impl Database {
 }
 
 /// Fails if the server has acknowledged a commit on this connection without waiting for its synchronous standbys.
-pub(super) fn check_replicated(lease: &Lease) -> Result<(), Failure> {
-    if !lease.is_unreplicated() {
+pub(super) fn check_replicated(checkout: &Checkout) -> Result<(), Failure> {
+    if !checkout.is_unreplicated() {
         return Ok(());
     }
     let text = "the wait for a synchronous standby was cancelled: a failover may lose this commit";
@@ -148,26 +148,26 @@ async fn monitor(database: Weak<Database>) {
     while let Some(database) = database.upgrade().filter(|it| it.connections.abandoned.needs_monitor()) {
         let connections = &database.connections;
         let demand = Demand { access: Access::Read, compartment: Compartment::default() };
-        let mut lease = std::pin::pin!(connections.get(demand, Budget::current()));
-        let lease = loop {
-            match timeout(FREE_SLOT_TIMEOUT, &mut lease).await {
-                Ok(lease) => break lease,
+        let mut checkout = std::pin::pin!(connections.get(demand, Budget::current()));
+        let checkout = loop {
+            match timeout(FREE_SLOT_TIMEOUT, &mut checkout).await {
+                Ok(checkout) => break checkout,
                 Err(_) if connections.are_all_held() => connections.abandoned.free_slot(),
                 Err(_) => {}
             }
         };
-        if let Ok(lease) = lease {
-            match connections.abandoned.check(lease.session()).await {
+        if let Ok(checkout) = checkout {
+            match connections.abandoned.check(checkout.session()).await {
                 // With writes blocked, only a new connection can discover a new primary.
                 Ok(()) if connections.are_writes_blocked() && reconnected.elapsed() >= RECONNECT_INTERVAL => {
                     // The server needs a moment to end the session.
-                    let _permits = lease.fail();
+                    let _permits = checkout.fail();
                     sleep(CHECK_INTERVAL).await;
                     reconnected = Instant::now();
                 }
-                Ok(()) => lease.release(),
+                Ok(()) => checkout.release(),
                 Err(_) => {
-                    connections.abandoned.add(lease.fail());
+                    connections.abandoned.add(checkout.fail());
                 }
             }
         }

@@ -80,7 +80,7 @@ struct Limits {
 }
 
 /// A connection that is checked out of the pool.
-pub(super) struct Lease {
+pub(super) struct Checkout {
     connection: PooledConnection,
     permits: Permits,
 }
@@ -242,12 +242,12 @@ impl ConnectionPool {
     ///
     /// # Errors
     /// Returns the reason if no connection becomes available within the budget.
-    pub(super) async fn get(&self, demand: Demand, budget: Budget) -> Result<Lease, String> {
+    pub(super) async fn get(&self, demand: Demand, budget: Budget) -> Result<Checkout, String> {
         let mut last = None;
         let found = async {
             loop {
                 match self.try_get(demand).await {
-                    Ok(lease) => return Ok(lease),
+                    Ok(checkout) => return Ok(checkout),
                     Err(ConnectError { kind, text }) if kind.is_retried(&budget) => {
                         last = Some(text);
                         if kind == ConnectErrorKind::Unreachable {
@@ -263,7 +263,7 @@ impl ConnectionPool {
     }
 
     /// Waits for the permits, and for a connection unless logins fail and no open one can serve.
-    pub(super) async fn try_get(&self, demand: Demand) -> Result<Lease, ConnectError> {
+    pub(super) async fn try_get(&self, demand: Demand) -> Result<Checkout, ConnectError> {
         let requested_at = Instant::now();
         let admitted = self.pass_bulkhead(demand).await?;
         let writer = if demand.access == Access::Read { None } else { self.writer().await? };
@@ -282,7 +282,7 @@ impl ConnectionPool {
             }
         };
         match connection {
-            Ok(connection) => Ok(Lease { connection, permits: Permits { slot, writer, _bulkhead: admitted } }),
+            Ok(connection) => Ok(Checkout { connection, permits: Permits { slot, writer, _bulkhead: admitted } }),
             Err(error) => {
                 if error.kind == ConnectErrorKind::TooManyConnections {
                     // Hold the slot for a while, so that other statements use the existing connections.
@@ -338,7 +338,7 @@ fn limits(size: usize) -> Limits {
     Limits { slots: size, writers }
 }
 
-impl Lease {
+impl Checkout {
     pub(super) fn session(&self) -> Session<'_> {
         let external = |client, comment| Session { client, comment, cache: None, is_worker: false };
         match &self.connection {

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 use super::connect::Connector;
 use super::database::Database;
 use super::pool::bulkhead::Demand;
-use super::pool::{ConnectionPool, Lease};
+use super::pool::{Checkout, ConnectionPool};
 use super::statement::Access;
 use crate::sync::lock;
 
@@ -61,14 +61,14 @@ impl WorkerPool {
     }
 
     /// Returns `None` if the work should use the coordinator.
-    pub(super) async fn try_get(&self, demand: Demand) -> Option<Lease> {
+    pub(super) async fn try_get(&self, demand: Demand) -> Option<Checkout> {
         let began = Instant::now();
         let last_lease = if demand.access == Access::Read { &self.last_read } else { &self.last_write };
-        let mut lease = pin!(self.database.connections.try_get(demand));
+        let mut checkout = pin!(self.database.connections.try_get(demand));
         while self.is_usable() && began.max(*lock(last_lease)).elapsed() < STALL_TIMEOUT {
-            if let Ok(lease) = timeout(POLL_INTERVAL, &mut lease).await {
+            if let Ok(checkout) = timeout(POLL_INTERVAL, &mut checkout).await {
                 *lock(last_lease) = Instant::now();
-                return lease.ok();
+                return checkout.ok();
             }
         }
         None

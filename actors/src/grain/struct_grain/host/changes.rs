@@ -206,7 +206,7 @@ impl Changes {
         }
         let needs_commit = driver.end_change(next.into_snapshot(), save);
         if needs_commit && self.activation.definition.format.is_none() {
-            context.cluster().instance().config.storage.as_ref().ok_or(StorageError::NoStorage)?;
+            context.cluster().original_node().config.storage.as_ref().ok_or(StorageError::NoStorage)?;
             if self.activation.moves_memory() {
                 // A commit that stays in doubt would keep the state from moving.
                 driver.recovery().check_backend()?;

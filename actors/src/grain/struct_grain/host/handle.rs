@@ -46,7 +46,9 @@ pub(crate) fn create_driver<'a>(definition: &Definition, context: &'a GrainConte
     context.driver.get_or_init(|| {
         let durability = match definition.format {
             Some(_) => Durability::Stored,
-            None if context.cluster.instance().config.hosting.is_local(&context.identity.kind) => Durability::Local,
+            None if context.cluster.original_node().config.hosting.is_local(&context.identity.kind) => {
+                Durability::Local
+            }
             None => Durability::Memory,
         };
         let storage = Driver::storage_or_none(context.cluster.storage());

@@ -62,7 +62,7 @@ impl Activation {
             InFlight(activation).spawn(method, envelope);
             return Ok(());
         }
-        let node = self.context.cluster.instance();
+        let node = self.context.cluster.original_node();
         node.reads.push(&node.runtime, QueuedRead::Call { activation, method: method.id, envelope });
         Ok(())
     }
@@ -90,7 +90,7 @@ impl Activation {
         let may_begin = self.context.cluster.lease().holds(now, &mut None) && !self.driver.is_discarded();
         let snapshot = self.driver.stored_snapshot(now)?;
         if is_abandoned(envelope, now) {
-            self.context.cluster.instance().telemetry.statistics.dropped_calls.add(envelope.origin.deadline);
+            self.context.cluster.original_node().telemetry.statistics.dropped_calls.add(envelope.origin.deadline);
             return None;
         }
         if !may_begin {
@@ -288,7 +288,7 @@ fn is_abandoned(envelope: &Envelope, now: Instant) -> bool {
 
 impl InFlight {
     fn spawn(self, method: &'static Method, envelope: Envelope) {
-        self.0.context.cluster.instance().runtime.clone().spawn(async move {
+        self.0.context.cluster.original_node().runtime.clone().spawn(async move {
             let ended = self.0.wait_and_run(method, &envelope).await;
             self.end(envelope, ended);
         });

@@ -255,7 +255,7 @@ impl Attempt<'_> {
         let busy = self.enter().await;
         let context = &self.scope.context;
         let request =
-            || context.cluster.instance().permits.request_for_job(&context.identity.kind, &self.run.id, limit);
+            || context.cluster.original_node().permits.request_for_job(&context.identity.kind, &self.run.id, limit);
         tokio::select! {
             biased;
             () = self.run.halted() => self.halt(Some(busy), None).await,

@@ -61,7 +61,7 @@ impl DivergingJob {
         // Not throttled: the log is the only list of the grains that may need a repair.
         logging::warn!(%identity, %job, %divergence, "a job has diverged from its recorded steps, and ends");
 
-        let telemetry = &context.cluster.instance().telemetry;
+        let telemetry = &context.cluster.original_node().telemetry;
         telemetry.metrics.diverged_jobs.add_one();
         telemetry.statistics.diverged_jobs.add(identity, job, divergence);
         observer::job_diverged(identity, job, divergence);

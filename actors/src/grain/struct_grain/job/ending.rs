@@ -40,7 +40,7 @@ impl EndingAttempt<'_> {
         while let Err(error) = self.try_prepare(error, is_final, steps).await {
             let context = &self.activation.context;
             let identity = &context.identity;
-            warn_throttled!(context.cluster.instance(), %identity, %error, "a job cannot settle its calls; retrying");
+            warn_throttled!(context.cluster.original_node(), %identity, %error, "a job cannot settle its calls; retrying");
             sleep(RETRY_DELAY).await;
         }
         if is_final && self.has_recorded_since(steps) { Break(()) } else { Continue(()) }

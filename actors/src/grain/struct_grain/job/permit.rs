@@ -89,7 +89,7 @@ pub(super) async fn recall_jobs(cluster: ClusterContext, recall: Recall) {
     };
     tokio::select! {
         biased;
-        () = cluster.instance().departure.end_of(Activity::Serving) => {}
+        () = cluster.original_node().departure.end_of(Activity::Serving) => {}
         () = recall.run(wake_up) => {}
     }
 }

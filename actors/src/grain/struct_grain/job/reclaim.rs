@@ -22,7 +22,7 @@ impl JobHost {
         if !self.are_all_waiting() || *lock(&self.early_wake_up) == EarlyWakeUp::Failed {
             return Reclaim::Refused;
         }
-        let node = self.activation.context.cluster.instance();
+        let node = self.activation.context.cluster.original_node();
         if node.memory.wake_ups.load(Ordering::Relaxed) < MAX_WAKE_UPS {
             node.memory.wake_ups.fetch_add(1, Ordering::Relaxed);
             *lock(&self.early_wake_up) = EarlyWakeUp::InFlight;
@@ -46,7 +46,7 @@ impl JobHost {
     async fn wake_up_early(self: Arc<Self>) {
         self.activation.driver.ignore_next_use();
         let context = &self.activation.context;
-        let node = context.cluster.instance();
+        let node = context.cluster.original_node();
         let next = match send(&own_grain(context), &Message::default()).await {
             Ok(_) => EarlyWakeUp::Possible,
             Err(error) => {

@@ -21,7 +21,9 @@ pub(super) async fn is_wake_up_suspect(activation: &Activation) -> bool {
     }
     let row = Jobs::wake_up_row(activation.context.identity());
     let rows = activation.driver.storage().first_rows(row, 1).await;
-    rows.is_ok_and(|rows| Jobs::is_suspect(rows, wall_clock(), activation.context.cluster.instance().last_departure()))
+    rows.is_ok_and(|rows| {
+        Jobs::is_suspect(rows, wall_clock(), activation.context.cluster.original_node().last_departure())
+    })
 }
 
 /// Runs an attempt, up to the commit of its end, unless it halts first.
@@ -29,7 +31,7 @@ pub(super) async fn guard(activation: &Activation, run: &Run, suspicion: Suspici
     let isolation = tokio::select! {
         biased;
         () = run.halted() => return,
-        permit = activation.context.cluster.instance().permits.isolate(suspicion.deaths) => permit,
+        permit = activation.context.cluster.original_node().permits.isolate(suspicion.deaths) => permit,
     };
     if suspicion.needs_claim && run.request(Request::Claim(()), None).await.is_none() {
         return;

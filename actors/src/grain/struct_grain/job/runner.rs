@@ -64,7 +64,7 @@ pub(super) async fn attempt(
     run: Arc<Run>,
     queue: UnboundedReceiver<QueuedRequest>,
 ) {
-    let permits = &activation.context.cluster.instance().permits;
+    let permits = &activation.context.cluster.original_node().permits;
     let kind = &activation.context.identity.kind;
     let _replay = run.settings.max_concurrent_jobs.and_then(|_| permits.begin_replay(kind, &run.id));
     let running = call_context(&activation.context, &call, run.me);
@@ -187,7 +187,7 @@ async fn load_journal(activation: &Activation, call: &StoredCall, run: &Run) -> 
     let rows = match scanned {
         Ok(rows) => rows,
         Err(error) => {
-            warn_throttled!(context.cluster.instance(), identity = %context.identity, %error, "failed to load a job");
+            warn_throttled!(context.cluster.original_node(), identity = %context.identity, %error, "failed to load a job");
             sleep(RETRY_DELAY).await;
             return Break(None);
         }
@@ -299,7 +299,7 @@ async fn send_with_retries(context: &GrainContext, grain: &GrainRef, run: &Run, 
         }
 
         let identity = &context.identity;
-        warn_throttled!(context.cluster.instance(), %identity, %error, "a job cannot reach its grain; retrying");
+        warn_throttled!(context.cluster.original_node(), %identity, %error, "a job cannot reach its grain; retrying");
         sleep(RETRY_DELAY).await;
     }
 }

@@ -73,7 +73,7 @@ struct Supervisor {
 
 impl JobHost {
     pub(crate) fn new(activation: Arc<Activation>, settings: Arc<KindSettings>) -> Arc<Self> {
-        let me = Runner::new(activation.context.cluster.instance().me.id, activation.context.activation.get());
+        let me = Runner::new(activation.context.cluster.original_node().me.id, activation.context.activation.get());
         let runners = Mutex::new(Runners::new(me, wall_clock()));
         Arc::new(Self {
             activation,
@@ -99,9 +99,9 @@ impl JobHost {
         }
 
         let context = &self.activation.context;
-        let counted = context.cluster.instance().job_supervisors.enter(context.identity.kind.clone(), usize::MAX);
+        let counted = context.cluster.original_node().job_supervisors.enter(context.identity.kind.clone(), usize::MAX);
         let host = Arc::clone(self);
-        context.cluster.instance().runtime.spawn(async move {
+        context.cluster.original_node().runtime.spawn(async move {
             let mut supervisor = Supervisor::new(Arc::clone(&host));
             tokio::select! {
                 biased;
@@ -116,7 +116,7 @@ impl JobHost {
 
     /// Whether the node lets jobs begin.
     pub(super) fn may_run(&self) -> bool {
-        !self.activation.context.cluster.instance().departure.has_stopped_serving()
+        !self.activation.context.cluster.original_node().departure.has_stopped_serving()
     }
 
     /// Keeps a grain that has no other host active while steps finish on its previous member.
@@ -138,7 +138,7 @@ impl JobHost {
         for run in lock(&self.runs).values() {
             let permit = run.lock().permit.upgrade();
             if let Some(recall) = permit.and_then(|permit| permit.postpone(context.identity(), &run.id)) {
-                context.cluster.instance().runtime.spawn(recall_jobs(context.cluster.clone(), recall));
+                context.cluster.original_node().runtime.spawn(recall_jobs(context.cluster.clone(), recall));
             }
         }
     }
@@ -148,7 +148,7 @@ impl JobHost {
     }
 
     async fn end_of(&self, activity: Activity) {
-        self.activation.context.cluster.instance().departure.end_of(activity).await;
+        self.activation.context.cluster.original_node().departure.end_of(activity).await;
     }
 }
 

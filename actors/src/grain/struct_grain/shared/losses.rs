@@ -30,7 +30,7 @@ pub(crate) fn report_conflicts(scope: &Scope, subject: impl Display, conflicts: 
 
 fn warn(scope: &Scope, warning: &str) {
     let kind = &scope.driver.grain().kind;
-    if scope.context.cluster.instance().telemetry.losses.admit((kind, warning)) {
+    if scope.context.cluster.original_node().telemetry.losses.admit((kind, warning)) {
         logging::warn!(%kind, "{warning}");
     }
 }

@@ -132,7 +132,7 @@ impl Current {
         let Some(AnyFormat { codec, schema, reads_schema }) = definition.format else {
             return Ok(((definition.default_state)(), None));
         };
-        let node = scope.context.cluster.instance();
+        let node = scope.context.cluster.original_node();
         let driver = &scope.driver;
         let mut stored = Stored::empty(schema, node.config.max_state_size);
         let Some(record) = record else {
@@ -381,7 +381,7 @@ fn check_schema(stored: u32, reads_schema: u32, kind: &str) -> Result<(), GrainE
 }
 
 fn indexes(scope: &Scope) -> impl Iterator<Item = &AnyIndex> {
-    let all = &scope.context.cluster.instance().config.indexes;
+    let all = &scope.context.cluster.original_node().config.indexes;
     all.iter().filter(|index| index.id.kind == scope.driver.grain().kind)
 }
 

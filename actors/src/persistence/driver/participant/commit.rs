@@ -42,7 +42,8 @@ pub(super) async fn commit_all(
 /// The caller retries the whole call, so the commit does not keep all its grains waiting for the end of an outage.
 async fn send(driver: &Driver, commits: &[Commit], deadline: Instant) -> Result<(), StorageError> {
     let storage = driver.storage.on_behalf_of(StorageCaller { deadline: Some(deadline), ..StorageCaller::default() });
-    let committed = driver.cluster.instance().departure.during(Activity::Commits, storage.commit_all(commits)).await;
+    let committed =
+        driver.cluster.original_node().departure.during(Activity::Commits, storage.commit_all(commits)).await;
     committed.unwrap_or_else(|| Err(StorageError::Failed("this member has withdrawn".into())))
 }
 
@@ -59,7 +60,7 @@ const fn is_rejected_statement(error: &StorageError) -> bool {
 fn report_visit_order(driver: &Driver, commits: &[Commit], error: &StorageError) {
     let order: Vec<_> = commits.iter().filter_map(|commit| Some(commit.state.as_ref()?.grain.to_string())).collect();
     warn_throttled!(
-        driver.cluster.instance(),
+        driver.cluster.original_node(),
         ?order,
         %error,
         "the SQL statements of an atomic call have succeeded only in the order of its grains' kinds and names: reorder \

@@ -65,7 +65,7 @@ pub(super) struct InDoubt {
 
 impl<'a> Next<'a> {
     pub(super) fn new(driver: &'a Arc<Driver>, mode: Mode, message: &'a Envelope, caller: &'a dyn PartCaller) -> Self {
-        let default = || deadline_in(driver.cluster.instance().config.request_timeout);
+        let default = || deadline_in(driver.cluster.original_node().config.request_timeout);
         let deadline = message.origin.deadline.map_or_else(default, |deadline| deadline.end);
         Self { driver, caller, message, mode, deadline }
     }
@@ -142,7 +142,7 @@ impl<'a> Next<'a> {
     }
 
     fn report(&self, cause: &str) {
-        let node = self.driver.cluster.instance();
+        let node = self.driver.cluster.original_node();
         let identity = &self.driver.grain;
         let method = &*self.message.message;
         node.telemetry.metrics.atomic_fences.add(self.mode.needs_fence().into());
@@ -159,7 +159,7 @@ impl<'a> Next<'a> {
         writes.extend(write.map(|write| *write));
 
         let results = atomic::complete(&mut writes, &call.results);
-        let limit = driver.cluster.instance().peers.local().config().frame_limit;
+        let limit = driver.cluster.original_node().peers.local().config().frame_limit;
         if results.len() + REPLY_OVERHEAD > limit {
             return Ok(Err(too_large(results.len() + REPLY_OVERHEAD, limit)));
         }

@@ -26,7 +26,7 @@ use crate::telemetry::statistics::{Level, Note, Subject, truncated};
 /// The calls that the grains of this node have run since the process started.
 #[must_use]
 pub fn method_totals(context: &ClusterContext) -> Vec<MethodCalls> {
-    context.node().telemetry.statistics.served.totals()
+    context.current_node().telemetry.statistics.served.totals()
 }
 
 /// Whether a member has a storage backend, and is not drained.
@@ -45,14 +45,19 @@ pub fn has_witness(member: &gristmill_core::Member) -> bool {
 pub fn record_command(context: &ClusterContext, operation: Operation, user: &str, reason: &str) {
     let user = truncated(user);
     let reason = truncated(reason);
-    context.node().telemetry.event(ClusterEvent::Ordered { operation, user, reason });
+    context.current_node().telemetry.event(ClusterEvent::Ordered { operation, user, reason });
 }
 
 /// Records the result of a command. The text begins with a verb.
 pub fn record_result(context: &ClusterContext, text: &str, error: Option<&str>) {
     logging::info!(text, error, "an operator command has finished");
     let level = if error.is_some() { Level::Warning } else { Level::Info };
-    context.node().telemetry.events.log.add(Note::new(Subject::Operators, level, text, error.unwrap_or_default()));
+    context.current_node().telemetry.events.log.add(Note::new(
+        Subject::Operators,
+        level,
+        text,
+        error.unwrap_or_default(),
+    ));
 }
 
 /// Logs that a user has read stored data. That is too frequent for the event log.

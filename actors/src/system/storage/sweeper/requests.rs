@@ -80,7 +80,7 @@ impl<'a> RequestExecutor<'a> {
                 Request::Commit(Write { state, rows, .. }) => {
                     let _permit = self.large_operations.acquire().await;
                     let work = Work::background(Work::NO_KIND, Work::UPKEEP);
-                    let admitted = self.cluster.instance().admission.acquire(work, 0).await;
+                    let admitted = self.cluster.original_node().admission.acquire(work, 0).await;
                     let committed = self.storage.commit(&Commit::new(state, rows)).await;
                     if let Some(permit) = admitted {
                         permit.finish(committed.is_ok());

@@ -90,7 +90,7 @@ impl Actor for LiveActor {
         let mut ticks = Timer::default();
         ticks.repeat(&myself, TICK, || LiveMessage::Tick);
         let seen = TopologyVersion::default();
-        let last_death = context.cluster().instance().topics.deaths.last_number();
+        let last_death = context.cluster().original_node().topics.deaths.last_number();
         Ok(LiveState {
             context,
             topic,
@@ -114,7 +114,7 @@ impl Actor for LiveActor {
         for waiting in take(&mut state.reads).into_values() {
             waiting.answer.refuse(NotDeliveredReason::Stopping);
         }
-        state.sleepers.wake_all(state.context.cluster().instance());
+        state.sleepers.wake_all(state.context.cluster().original_node());
         Ok(())
     }
 
@@ -135,7 +135,7 @@ impl Actor for LiveActor {
             }
         }
         state.perform_work(&myself);
-        state.sleepers.wake_on_news(state.context.cluster().instance(), &state.topic);
+        state.sleepers.wake_on_news(state.context.cluster().original_node(), &state.topic);
         Ok(())
     }
 }
@@ -145,7 +145,7 @@ impl LiveState {
         let topology = self.context.cluster().topology();
         if replace(&mut self.seen, topology.version()) != topology.version() {
             self.topic.topology_changed();
-            for death in self.context.cluster().instance().topics.deaths.after(self.last_death) {
+            for death in self.context.cluster().original_node().topics.deaths.after(self.last_death) {
                 self.last_death = death.number;
                 self.topic.member_failed(&death.member.to_string());
             }
@@ -211,7 +211,7 @@ impl LiveState {
     }
 
     fn answer_or_keep(&mut self, waiting: WaitingRead) {
-        match self.topic.read(&waiting.read, max_call_bytes(self.context.cluster().instance())) {
+        match self.topic.read(&waiting.read, max_call_bytes(self.context.cluster().original_node())) {
             Some(messages) if waiting.is_due || waiting.read.wakes.is_some() || messages.is_news_for(&waiting.read) => {
                 if !messages.is_news_for(&waiting.read) {
                     self.sleepers.add(&waiting.read);
@@ -226,14 +226,14 @@ impl LiveState {
         let work = self.topic.take_work();
         let cluster = self.context.cluster();
         let topic = name_of(self.context.identity()).unwrap_or_default();
-        delivery::log_losses(cluster.instance(), topic, work.losses);
+        delivery::log_losses(cluster.original_node(), topic, work.losses);
         for delivery in work.deliveries {
             delivery::spawn(cluster.clone(), topic.into(), delivery);
         }
         if work.loads_subscribers {
             let loading = subscribers::load(cluster.clone(), topic.into());
             let myself = myself.clone();
-            let work = cluster.instance().topics.work.begin(TopicWork::Delivery);
+            let work = cluster.original_node().topics.work.begin(TopicWork::Delivery);
             self.context.spawn(async move { drop(myself.cast(LiveMessage::Loaded(loading.await, work))) });
         }
     }

@@ -205,7 +205,7 @@ pub(super) mod fallback {
 
         /// Whether the feed must keep reading from the subscription.
         pub(crate) fn is_needed(&self, topic: &GrainRef) -> bool {
-            let owner = || topic.cluster().node().owner(topic.identity());
+            let owner = || topic.cluster().current_node().owner(topic.identity());
             self.is_subscribed() && !owner().is_some_and(|owner| owner.kinds.contains(LIVE_TOPICS))
         }
 

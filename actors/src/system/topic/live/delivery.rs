@@ -18,9 +18,9 @@ use crate::system::topic::protocol::typed;
 use crate::telemetry::warn_throttled;
 
 pub(super) fn spawn(cluster: ClusterContext, topic: String, delivery: Delivery) {
-    let work = cluster.instance().topics.work.begin(TopicWork::Delivery);
+    let work = cluster.original_node().topics.work.begin(TopicWork::Delivery);
     tokio::spawn(async move {
-        cluster.instance().departure.during(Activity::Streams, deliver(&cluster, &topic, &delivery)).await;
+        cluster.original_node().departure.during(Activity::Streams, deliver(&cluster, &topic, &delivery)).await;
         drop(work);
     });
 }
@@ -35,13 +35,13 @@ pub(super) fn log_losses(node: &Node, topic: &str, losses: Vec<Loss>) {
 async fn deliver(cluster: &ClusterContext, topic: &str, delivery: &Delivery) {
     let began = Instant::now();
     let sent = InternalCaller::Topic.scope(send(cluster, topic, delivery));
-    let outcomes = cluster.instance().departure.during(Activity::Deliveries, sent).await;
+    let outcomes = cluster.original_node().departure.during(Activity::Deliveries, sent).await;
     let aborted = || vec![Outcome::Unanswered("the member of the topic has shut down".into()); delivery.messages.len()];
     let outcomes = outcomes.unwrap_or_else(aborted);
 
     let mut losses = Vec::new();
     let report = delivery.report(&outcomes, began.elapsed(), &mut losses);
-    log_losses(cluster.instance(), topic, losses);
+    log_losses(cluster.original_node(), topic, losses);
     if let Some(backoff) = delivery.backoff(&report) {
         sleep(backoff).await;
     }

@@ -62,7 +62,7 @@ impl FeedTask {
             self.fallback.unsubscribe();
             // Otherwise the lease expires.
             let close = self.grain.request_encoded(CLOSE, self.read.reader.encode_to_vec().into());
-            self.grain.cluster().node().departure.during(Activity::Streams, close).await;
+            self.grain.cluster().current_node().departure.during(Activity::Streams, close).await;
         }
     }
 
@@ -99,7 +99,7 @@ impl FeedTask {
             return self.fallback.read(&self.sink).await;
         }
 
-        let node = Arc::clone(self.grain.cluster().node());
+        let node = Arc::clone(self.grain.cluster().current_node());
         let limit = node.peers.local().config().window / WINDOW_PER_LONG_POLL;
         let long_poll = node.topics.long_polls.enter((), limit);
         self.read.wakes = long_poll.is_none().then(|| node.me.id.to_string());

@@ -72,7 +72,7 @@ impl Route {
         topic: Cow<'static, str>,
         message: Publication,
     ) {
-        let node = Arc::clone(grain.cluster().instance());
+        let node = Arc::clone(grain.cluster().original_node());
         let work = node.topics.work.begin(TopicWork::Publication(grain.activation()));
         let source = Source::Turn { _work: work, reply: Some(turn.delay_reply()) };
         turn.after_verdict(move |status| match status {

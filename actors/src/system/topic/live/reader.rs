@@ -25,7 +25,7 @@ pub(crate) struct Reader {
 impl Reader {
     /// Joins the node's feed of the topic, and starts it if there is none.
     pub(crate) async fn subscribe(cluster: &ClusterContext, topic: &str) -> Result<Self, RequestError> {
-        let reader = Self::new(Arc::clone(cluster.node()), topic);
+        let reader = Self::new(Arc::clone(cluster.current_node()), topic);
         reader.feed.opened.wait().await.clone()?;
         Ok(reader)
     }

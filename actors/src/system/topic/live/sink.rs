@@ -17,13 +17,13 @@ pub(crate) struct Sink {
 impl Sink {
     pub(super) fn push(&self, messages: Vec<Bytes>) {
         let dropped = self.feed.push(messages);
-        log_missed(self.cluster.node(), &self.topic, dropped, "its reader is too slow");
+        log_missed(self.cluster.current_node(), &self.topic, dropped, "its reader is too slow");
     }
 
     pub(super) fn miss(&self, count: u64, cause: &str) {
         if count > 0 {
             self.feed.record_missed(count);
-            log_missed(self.cluster.node(), &self.topic, count, cause);
+            log_missed(self.cluster.current_node(), &self.topic, count, cause);
         }
     }
 }

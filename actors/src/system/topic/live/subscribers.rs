@@ -56,7 +56,7 @@ pub(super) async fn load(cluster: ClusterContext, topic: String) -> Option<Vec<S
         None => ask_stored_topic(&cluster, typed(&topic)).await,
     };
     if let Err(error) = &loaded {
-        let node = cluster.instance();
+        let node = cluster.original_node();
         warn_throttled!(node, topic, %error, "a topic cannot read its subscribers, and serves those that it knows");
         sleep(LOAD_BACKOFF).await;
     }
@@ -66,8 +66,8 @@ pub(super) async fn load(cluster: ClusterContext, topic: String) -> Option<Vec<S
 fn notify(cluster: &ClusterContext, topic: &str, method: &'static str, request: &impl Message) -> JoinHandle<()> {
     let topic = cluster.grain(protocol::grain(topic)).idempotent().deadline(NOTIFICATION_TIMEOUT);
     let request = request.encode_to_vec().into();
-    cluster.node().runtime.spawn(async move {
-        let node = topic.cluster().instance();
+    cluster.current_node().runtime.spawn(async move {
+        let node = topic.cluster().original_node();
         if let Some(Err(error)) = node.departure.during(Activity::Streams, topic.request_encoded(method, request)).await
             && !is_from_older_member(&error)
         {
@@ -91,7 +91,7 @@ async fn read_rows(storage: &Store, topic: &ClusterIdentity) -> Result<Vec<Subsc
 }
 
 async fn ask_stored_topic(cluster: &ClusterContext, topic: ClusterIdentity) -> Result<Vec<Subscription>, GrainError> {
-    if cluster.node().owner(&topic).is_none() {
+    if cluster.current_node().owner(&topic).is_none() {
         return Ok(Vec::new());
     }
     match cluster.grain(topic).idempotent().request_encoded(SUBSCRIPTIONS, Bytes::new()).await {

@@ -46,7 +46,7 @@ async fn stream_continues_through_a_rollback_and_an_upgrade() {
     let has_moved = |name: &str| old_context.owner(protocol::grain(name)).unwrap().id == old_context.id();
     let (mut stream, topic) = streams.into_iter().find(|(_, topic)| has_moved(topic.name())).unwrap();
     assert!(timeout(LIMIT, stream.receive()).await.unwrap().unwrap().is_err());
-    assert!(!compat::is_supported(context.node(), topic.name()));
+    assert!(!compat::is_supported(context.current_node(), topic.name()));
 
     let publish = async {
         for number in 0..200 {

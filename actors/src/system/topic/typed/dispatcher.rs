@@ -141,7 +141,7 @@ impl Dispatcher {
     }
 
     fn report(&self, event: Event) {
-        let node = self.cluster.instance();
+        let node = self.cluster.original_node();
         let topic = &self.topic.identity;
         match event {
             Event::Retried { grain, error, backoff, backlog } => {
@@ -183,7 +183,7 @@ async fn deliver(cluster: &ClusterContext, topic: &ClusterIdentity, delivery: &D
         Err(error) => return delivery.unread(error.to_string()),
     };
 
-    let _background = cluster.node().background_targets.insert(&delivery.subscription.grain);
+    let _background = cluster.current_node().background_targets.insert(&delivery.subscription.grain);
     delivery.report(&calls, call_handlers(cluster, &delivery.subscription.grain, &calls).await)
 }
 
@@ -197,6 +197,6 @@ async fn broadcast(cluster: ClusterContext, topic: String, entries: Vec<Arc<Entr
         },
         Err(error) => error.to_string(),
     };
-    warn_throttled!(cluster.instance(), topic, error, "a stream may have missed messages of a topic");
+    warn_throttled!(cluster.original_node(), topic, error, "a stream may have missed messages of a topic");
     Completed::Broadcast
 }

@@ -217,7 +217,7 @@ fn spawn(
     config: ProducerConfig,
     queue: mpsc::Receiver<Queued>,
 ) -> JoinHandle<Result<(), ProducerError>> {
-    cluster.node().runtime.spawn(run(cluster.clone(), topic.clone(), config, queue))
+    cluster.current_node().runtime.spawn(run(cluster.clone(), topic.clone(), config, queue))
 }
 
 /// Sends one batch at a time, which keeps them in order.
@@ -274,7 +274,7 @@ async fn publish(
     policy: OnFailure,
 ) -> Result<(), RequestError> {
     // Decided once, because neither way recognizes a duplicate from the other.
-    let is_live = topic.is_live(cluster.node());
+    let is_live = topic.is_live(cluster.current_node());
     let key = random();
     let mut backoff = BACKOFF.delay(0);
     loop {
@@ -287,7 +287,7 @@ async fn publish(
         let Err(error) = result else { return Ok(()) };
         let is_retried = policy == OnFailure::Retry && !is_permanent(&error);
         let topic = &*topic.name;
-        warn_throttled!(cluster.node(), topic, %error, is_retried, "a producer failed to publish a batch");
+        warn_throttled!(cluster.current_node(), topic, %error, is_retried, "a producer failed to publish a batch");
         if !is_retried {
             return Err(error);
         }
@@ -302,7 +302,7 @@ async fn send_live(
     messages: Vec<Bytes>,
     policy: OnFailure,
 ) -> Result<(), RequestError> {
-    let node = cluster.node();
+    let node = cluster.current_node();
     compat::resumed(&node.topics.outbox).await;
     let messages = messages.into_iter().map(|json| Publication { json, ..Publication::default() }).collect();
     let in_doubt = sender.send(messages, deadline_in(node.config.request_timeout)).await?;

@@ -112,10 +112,9 @@ impl Grain for StoredTopic {
         if self.log.as_ref().is_some_and(Log::has_backlog) {
             let cluster = context.cluster().clone();
             let topic = context.identity().clone();
-            spawn_boxed_on(
-                &context.cluster().node().runtime,
-                async move { wake(cluster, topic, &Due::default()).await },
-            );
+            spawn_boxed_on(&context.cluster().current_node().runtime, async move {
+                wake(cluster, topic, &Due::default()).await
+            });
         }
     }
 }
@@ -161,7 +160,7 @@ fn may_assign_ids(context: &GrainContext) -> bool {
 
 /// The name of the live topic, if this topic has one and all members support it.
 fn live_topic(context: &GrainContext) -> Option<&str> {
-    topic_name(context.identity()).filter(|topic| is_supported(context.cluster().instance(), topic))
+    topic_name(context.identity()).filter(|topic| is_supported(context.cluster().original_node(), topic))
 }
 
 fn notify_live_topic(context: &GrainContext, call: &Call<'_>, turn: &mut OpenTurn) -> Result<(), GrainError> {

@@ -174,7 +174,7 @@ impl ErasedTopic {
         json: Result<Bytes, RequestError>,
     ) -> impl Future<Output = Result<(), RequestError>> {
         async move {
-            if !self.is_live(cluster.node()) {
+            if !self.is_live(cluster.current_node()) {
                 self.send(&cluster, vec![json?], random()).await
             } else if Running::is_grain() {
                 self.send_live_from_grain(&cluster, json?).await
@@ -199,7 +199,7 @@ impl ErasedTopic {
             let request = Unsubscribe { grain };
             let topic = cluster.grain(self.grain()).idempotent();
             topic.request_encoded(UNSUBSCRIBE, request.encode_to_vec().into()).await?;
-            if self.is_live(cluster.node()) {
+            if self.is_live(cluster.current_node()) {
                 subscribers::remove(cluster, &self.name, &request.grain).await?;
             }
             Ok(())
@@ -222,7 +222,7 @@ impl ErasedTopic {
         Box::pin(async move {
             let result = enqueue(cluster, &self.name, &Publish { messages, is_durable: self.is_durable }, key).await;
             if !self.is_durable {
-                pause_outbox(cluster.node(), &self.name);
+                pause_outbox(cluster.current_node(), &self.name);
             }
             result
         })
@@ -230,7 +230,7 @@ impl ErasedTopic {
 
     /// Publishes an encoded message through the outbox of the node.
     async fn send_live(&self, cluster: &ClusterContext, json: Bytes) -> Result<(), RequestError> {
-        let node = cluster.node();
+        let node = cluster.current_node();
         let (caller, outcome) = oneshot::channel();
         Route::Direct.push(node, &self.name, publication(json), Source::Caller(caller));
         // Otherwise a task with many publications would poll each repeatedly once it has used up its Tokio budget.
@@ -248,7 +248,7 @@ impl ErasedTopic {
         Box::pin(async move {
             Running::check_not_atomic(|| GrainMethod { grain: self.grain().into(), method: "publish".into() })?;
             let inherited = Running::deadline().map(|deadline| deadline.saturating_duration_since(Instant::now()));
-            let after = inherited.unwrap_or(cluster.node().config.request_timeout);
+            let after = inherited.unwrap_or(cluster.current_node().config.request_timeout);
             let sent = async {
                 if let Some(earlier) = Running::earlier() {
                     request::stored(earlier).await?;
@@ -318,7 +318,7 @@ impl<G: GrainState> Turn<G> {
 
 impl Scope {
     fn publish(&self, topic: &ErasedTopic, json: Result<Bytes, RequestError>) {
-        let node = self.context.cluster().instance();
+        let node = self.context.cluster().original_node();
         if topic.is_live(node) {
             self.publish_live(topic.name.clone(), json);
             return;
@@ -351,7 +351,7 @@ impl Scope {
             argument: argument.into(),
             ..log::Subscription::default()
         };
-        if topic.is_live(self.context.cluster().instance()) {
+        if topic.is_live(self.context.cluster().original_node()) {
             self.announce(topic, &request);
         } else {
             self.driver.forget_subscription(&topic.grain());

@@ -262,7 +262,7 @@ fn load_later(context: &GrainContext, myself: &ActorRef<TopicMessage>, error: &G
     let cluster = context.cluster().clone();
     let topic = context.identity().identity.clone();
     let myself = myself.clone();
-    let node = cluster.instance();
+    let node = cluster.original_node();
     warn_throttled!(node, topic, %error, "grains miss the messages of a topic until it can read its subscribers");
     context.spawn(async move {
         loop {
@@ -316,7 +316,7 @@ impl TopicState {
     /// Adds the subscribers of an earlier activation.
     fn restore(&mut self, myself: &ActorRef<TopicMessage>, subscribers: impl Iterator<Item = Subscriber>) {
         for subscriber in subscribers {
-            let request = self.context.cluster().node().request_id();
+            let request = self.context.cluster().current_node().request_id();
             self.step(myself, Input::Subscribe { request, subscriber });
         }
     }
@@ -324,7 +324,7 @@ impl TopicState {
     /// Removes blocked members. It runs before each request, so that no member is served once it is blocked. Returns
     /// whether this member still owns the topic.
     fn follow_topology(&mut self, myself: &ActorRef<TopicMessage>) -> bool {
-        let node = Arc::clone(self.context.cluster().node());
+        let node = Arc::clone(self.context.cluster().current_node());
         let view = node.view.load();
         let version = view.topology().version();
         if std::mem::replace(&mut self.seen, version) != version {
@@ -338,7 +338,7 @@ impl TopicState {
 
     fn handle_request(&mut self, myself: &ActorRef<TopicMessage>, asked: TopicRequest, answer: Answer) {
         if let TopicRequest::Subscribe(Subscriber::Member(member)) = asked
-            && self.context.cluster().node().view.load().topology().is_blocked(member)
+            && self.context.cluster().current_node().view.load().topology().is_blocked(member)
         {
             answer.send(Err(GrainError::new(ErrorCode::FailedPrecondition, format!("{member} is blocked"))));
             return;
@@ -350,7 +350,7 @@ impl TopicState {
             unsubscribed.insert(grain.clone());
         }
 
-        let request = self.context.cluster().node().request_id();
+        let request = self.context.cluster().current_node().request_id();
         let taken = matches!(asked, TopicRequest::PublishMany(_)).then(BTreeMap::new);
         let node = if let TopicRequest::Subscribe(Subscriber::Member(node)) = asked { Some(node) } else { None };
         let (batch, input) = match asked {
@@ -390,7 +390,7 @@ impl TopicState {
 
     fn step(&mut self, myself: &ActorRef<TopicMessage>, input: Input) {
         let mut out = std::mem::take(&mut self.out);
-        self.topic.handle(self.context.cluster().node().clock.now(), input, &mut out);
+        self.topic.handle(self.context.cluster().current_node().clock.now(), input, &mut out);
         for effect in out.drain_effects() {
             self.perform(myself, effect);
         }

@@ -166,7 +166,12 @@ impl DeliveryState {
             match cluster.add_subscriber(&topic, stream_subscriber(cluster.id())).await {
                 Ok(session) => {
                     let count = misses.iter().map(|misses| misses.renewed(session)).sum();
-                    log_missed(cluster.node(), &topic, count, "the topic has failed, or could not reach this node");
+                    log_missed(
+                        cluster.current_node(),
+                        &topic,
+                        count,
+                        "the topic has failed, or could not reach this node",
+                    );
                 }
                 Err(error) => logging::debug!(%topic, %error, "failed to renew a subscription"),
             }
@@ -236,7 +241,7 @@ impl DeliveryState {
                 }
                 (Ok(publications), None) => {
                     let open = streams.iter().filter(|stream| !stream.messages.is_closed());
-                    join_all(open.map(|stream| stream.take(cluster.node(), &request.topic, publications))).await
+                    join_all(open.map(|stream| stream.take(cluster.current_node(), &request.topic, publications))).await
                 }
             };
 
@@ -331,7 +336,7 @@ async fn deliver_to_grain(
         return AcceptedCount::none(DeliveryStatus::OtherError);
     };
     // A message has no metadata, so an interceptor would deny it. The grain's own calls are not intercepted.
-    let is_intercepted = cluster.node().config.intercepted.iter().any(|kind| kind.as_str() == grain.kind);
+    let is_intercepted = cluster.current_node().config.intercepted.iter().any(|kind| kind.as_str() == grain.kind);
     let grain = if is_intercepted { cluster.grain(&*grain).own() } else { cluster.grain(&*grain) };
     let mut taken = 0;
     let mut is_partial = false;

@@ -26,7 +26,7 @@ use crate::telemetry::losses::Loss;
 /// The grain that stores the list. `None` if no member could host it.
 fn list_of(cluster: &ClusterContext, topic: &str) -> Option<GrainRef> {
     let list = protocol::untyped(topic);
-    let exists = list.validate().is_ok() && cluster.node().owner(&list).is_some();
+    let exists = list.validate().is_ok() && cluster.current_node().owner(&list).is_some();
     exists.then(|| cluster.grain(list).idempotent())
 }
 

@@ -42,7 +42,7 @@ pub(in crate::system::topic) async fn publish(
         // It inherits the deadline of the grain, and waits for its commits.
         return publish_from_grain(cluster, topic, batch).await;
     }
-    let receipt = enqueue(cluster.node(), topic, batch)?;
+    let receipt = enqueue(cluster.current_node(), topic, batch)?;
     // Otherwise a task with many publications would poll each repeatedly once it has used up its Tokio budget.
     unconstrained(receipt)
         .await

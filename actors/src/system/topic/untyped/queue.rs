@@ -171,7 +171,8 @@ fn calls_that_fit(queue: &[QueuedPublication]) -> usize {
 
 /// A member cannot connect to a client, and the client's lookup opens only the control lane.
 pub(crate) fn is_reachable(cluster: &ClusterContext, node: MemberId) -> bool {
-    cluster.is_alive(node) || cluster.node().peers.known(node).is_some_and(|peer| peer.connected(Lane::Data).is_some())
+    cluster.is_alive(node)
+        || cluster.current_node().peers.known(node).is_some_and(|peer| peer.connected(Lane::Data).is_some())
 }
 
 /// Sends publications to the node of a subscriber.
@@ -181,7 +182,7 @@ pub(crate) async fn deliver(
     topic: &str,
     batch: Vec<Bytes>,
 ) -> Accepted {
-    let here = cluster.node();
+    let here = cluster.current_node();
     let request = |subscribers| DeliverBatchRequestTransport { subscribers, batch, topic: topic.into() };
     match subscriber {
         Subscriber::Member(node) => deliver_to_node(here, *node, request(None)).await,

@@ -50,7 +50,7 @@ impl Receiver {
             let subscribe = |added| DeliveryMessage::Subscribe { stream: stream.clone(), added };
             cluster.ask_part(|parts| &parts.delivery, subscribe).await.map_err(|_| RequestError::NotRunning)?;
 
-            let agreed = timeout(cluster.node().config.request_timeout, cluster.agreed_topology()).await;
+            let agreed = timeout(cluster.current_node().config.request_timeout, cluster.agreed_topology()).await;
             if agreed.is_err() {
                 logging::warn!(topic = receiver.topic, "subscribed while members see different topologies");
             }
@@ -101,7 +101,7 @@ impl Receiver {
 impl Drop for Receiver {
     fn drop(&mut self) {
         self.messages.close();
-        if let Some(parts) = self.cluster.node().parts() {
+        if let Some(parts) = self.cluster.current_node().parts() {
             parts.delivery.send(DeliveryMessage::Unsubscribe(std::mem::take(&mut self.topic)));
         }
     }

@@ -22,7 +22,8 @@ async fn is_subscribed(context: &ClusterContext, topic: &str) -> bool {
         PubSubBatchTransport { type_names: vec![<()>::full_name()], envelopes: vec![PubSubEnvelope::default()] };
     let batch = vec![batch.encode_to_vec().into()];
     let request = DeliverBatchRequestTransport { subscribers: None, batch, topic: topic.into() };
-    let delivered = context.node().parts().unwrap().delivery.ask(|reply| DeliveryMessage::Deliver(request, reply));
+    let delivered =
+        context.current_node().parts().unwrap().delivery.ask(|reply| DeliveryMessage::Deliver(request, reply));
     delivered.await.unwrap().delivered == 1
 }
 
@@ -68,7 +69,7 @@ async fn new_subscription_waits_for_the_pending_unsubscribe() {
     assert!(!is_subscribed(here, &room).await);
     let (sender, _messages) = mpsc::channel(1);
     let (added, mut subscribed) = oneshot::channel();
-    let delivery = &here.node().parts().unwrap().delivery;
+    let delivery = &here.current_node().parts().unwrap().delivery;
     let stream = TopicStream { topic: room.clone(), sender, misses: Arc::default() };
     delivery.send(DeliveryMessage::Subscribe { stream, added });
     assert!(is_subscribed(here, &room).await);

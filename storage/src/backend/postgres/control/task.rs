@@ -153,8 +153,8 @@ impl ControlTask {
 
     async fn serve(&mut self, operation: &BatchOperation) -> Result<Vec<Option<Record>>, Reply> {
         let connection = self.connect().await?;
-        let response = self.perform(operation, connection.lease.session()).await;
-        let response = check_replicated(&connection.lease).and(response);
+        let response = self.perform(operation, connection.checkout.session()).await;
+        let response = check_replicated(&connection.checkout).and(response);
         if response.as_ref().is_err_and(|failure| failure.closes_connection) {
             self.reservation.abandon(connection, operation.writes());
         } else {
@@ -251,7 +251,7 @@ impl ControlTask {
     fn release(&mut self) {
         self.login = None;
         if let Some(connection) = self.connection.take() {
-            connection.lease.close();
+            connection.checkout.close();
         }
         self.database.connections.set_reserved(0);
     }

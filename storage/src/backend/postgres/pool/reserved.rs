@@ -7,7 +7,7 @@ use deadpool_postgres::{Object, Pool};
 
 use super::abandoned::AbandonedTransactions;
 use super::permits::{Limit, Permits};
-use super::{ConnectionPool, Lease, PoolSource, PooledConnection, Tagged};
+use super::{Checkout, ConnectionPool, PoolSource, PooledConnection, Tagged};
 use crate::backend::postgres::connect::ConnectError;
 use crate::sync::lock;
 
@@ -29,7 +29,7 @@ pub(in crate::backend::postgres) struct Reservation {
 }
 
 pub(in crate::backend::postgres) struct ReservedConnection {
-    pub(in crate::backend::postgres) lease: Lease,
+    pub(in crate::backend::postgres) checkout: Checkout,
 }
 
 impl Reservation {
@@ -67,12 +67,12 @@ impl Reservation {
                 PooledConnection::External(Box::new(Tagged { client, tag }), Arc::clone(pool))
             }
         };
-        Ok(ReservedConnection { lease: Lease { connection, permits: Permits::default() } })
+        Ok(ReservedConnection { checkout: Checkout { connection, permits: Permits::default() } })
     }
 
     /// Closes a connection whose transaction may still be running.
     pub(in crate::backend::postgres) fn abandon(&self, connection: ReservedConnection, writes: bool) {
-        let (tag, mut permits) = connection.lease.fail();
+        let (tag, mut permits) = connection.checkout.fail();
         if writes {
             permits.writer = self.writer.try_acquire();
         }
@@ -84,7 +84,7 @@ impl ReservedConnection {
     /// Gives this connection's place back to an exhausted pool of the application. An application that keeps all other
     /// connections checked out would otherwise leave none for grains.
     pub(in crate::backend::postgres) fn make_room(mut self) -> Self {
-        self.lease.connection = match self.lease.connection {
+        self.checkout.connection = match self.checkout.connection {
             PooledConnection::External(connection, pool) if pool.is_exhausted.swap(false, Ordering::Relaxed) => {
                 let Tagged { client, tag } = *connection;
                 PooledConnection::Detached(Box::new(Tagged { client: Object::take(client), tag }), pool)
@@ -97,13 +97,13 @@ impl ReservedConnection {
     /// Gives this connection to a pool that has no other and cannot open one. The pool then serves all work with it.
     /// Otherwise the member would keep its grains, because the witness works, and fail all their calls.
     pub(in crate::backend::postgres) fn unless_pool_starves(self, connections: &ConnectionPool) -> Option<Self> {
-        let counted = usize::from(matches!(self.lease.connection, PooledConnection::External(..)));
+        let counted = usize::from(matches!(self.checkout.connection, PooledConnection::External(..)));
         if !connections.with_logins(|logins, open| logins.are_failing() && open == counted) {
             return Some(self);
         }
-        match self.lease.connection {
+        match self.checkout.connection {
             PooledConnection::BuiltIn(connection, pool) => pool.adopt(connection.open),
-            _ => self.lease.release(),
+            _ => self.checkout.release(),
         }
         None
     }
@@ -111,7 +111,7 @@ impl ReservedConnection {
     /// Returns false if the connection is closed. So it does once the application's pool has room for a new connection,
     /// if another runtime drives this one, or this one exceeds the pool's size.
     pub(in crate::backend::postgres) fn is_reusable(&self) -> bool {
-        let is_replaced = match &self.lease.connection {
+        let is_replaced = match &self.checkout.connection {
             PooledConnection::BuiltIn(..) => false,
             PooledConnection::External(connection, external) => {
                 external.pool.is_closed()
@@ -119,6 +119,6 @@ impl ReservedConnection {
             }
             PooledConnection::Detached(_, external) => external.pool.is_closed() || external.room() > MIN_UNRESERVED,
         };
-        !is_replaced && !self.lease.session().client.is_closed()
+        !is_replaced && !self.checkout.session().client.is_closed()
     }
 }

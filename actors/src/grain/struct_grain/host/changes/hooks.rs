@@ -39,7 +39,7 @@ impl Changes {
         context: &GrainContext,
     ) -> Result<Option<Box<dyn AnyView>>, GrainError> {
         let Activation { definition, driver, .. } = &*self.activation;
-        let node = context.cluster.instance();
+        let node = context.cluster.original_node();
         let grain = context.identity();
         if driver.has_state() {
             if definition.on_activate.is_some() {
@@ -95,7 +95,7 @@ impl Changes {
             }
             // Whether or not its commit was stored, no call has run, so the callers may retry.
             Err(error) if error.code == ErrorCode::Unknown => Err(GrainError { code: ErrorCode::Aborted, ..error }),
-            result => result.inspect(|()| context.cluster.instance().failed_starts.remove(context.identity())),
+            result => result.inspect(|()| context.cluster.original_node().failed_starts.remove(context.identity())),
         }
     }
 
