@@ -206,8 +206,8 @@ struct ActorEnding {
 }
 
 impl ActorEnding {
-    fn new(settings: &KindSettings) -> Arc<Self> {
-        Arc::new(Self { state: SharedEnding::new(settings.is_local), admission: Mutex::default() })
+    fn new(is_local: bool) -> Arc<Self> {
+        Arc::new(Self { state: SharedEnding::new(is_local), admission: Mutex::default() })
     }
 
     /// Returns `None` if the mailbox is closed.
@@ -243,7 +243,7 @@ impl HostedHandle {
         A::Msg: From<HostedCall>,
     {
         let context = Arc::new(context);
-        let ending = ActorEnding::new(&settings);
+        let ending = ActorEnding::new(settings.is_local);
         let activity = Arc::<Activity>::default();
         // The caller may be on another runtime.
         let _on_the_nodes_runtime = context.cluster.current_node().runtime.enter();

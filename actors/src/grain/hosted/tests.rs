@@ -125,7 +125,7 @@ async fn actor_start_is_retried_after_a_storage_outage() {
 
 #[test]
 fn actor_may_ask_to_stop_while_a_message_is_admitted() {
-    let ending = ActorEnding::new(&KindSettings::default());
+    let ending = ActorEnding::new(false);
     let (done, returned) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let _admission = ending.admit();

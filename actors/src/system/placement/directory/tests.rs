@@ -107,7 +107,7 @@ async fn timers_arrive_in_the_order_of_decision() {
     // While placement drains the grain that has moved, a shutdown needs an earlier timer.
     let moved = fixture.topology(2, &["stays"], &["moves"]);
     let drains = fixture.directory.lock().as_mut().unwrap().step(&fixture.node, moved);
-    assert!(matches!(*drains, [DeferredAction::Drain(..)]));
+    assert!(matches!(*drains, [DeferredAction::End(_, Cause::Moved)]));
     fixture.directory.step(&fixture.node, Input::ShutDown(Duration::from_secs(1)));
     let [first, second] = [fixture.timer().await, fixture.timer().await];
     assert!(first.epoch < second.epoch, "{first:?}, {second:?}");
