@@ -414,7 +414,7 @@ impl Departure {
                 self.end(Activity::Publishing);
             }
             Stage::ReportingDeliveries => self.end(Activity::Deliveries),
-            // Not earlier: grains make calls while they deactivate, and those of their tasks look like the application's.
+            // Not earlier: grains call while they deactivate, and their tasks look like the application.
             Stage::AwaitingCalls | Stage::Exiting => {
                 self.end(Activity::Serving);
                 self.end(Activity::Streams);

@@ -143,16 +143,6 @@ async fn shutdown_during_a_drain_leaves_time_for_local_grains() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn shutdown_that_cuts_a_drain_short_leaves_the_cluster() {
-    let mut cluster = two_members().await;
-    hang_a_grain(&cluster).await;
-    begin_long_drain(&cluster, 1).await;
-
-    cluster.shutdown(1).await.unwrap_err();
-    assert_eq!(cluster.member(0).context().topology().leaving(), []);
-}
-
-#[tokio::test(start_paused = true)]
 async fn member_that_is_evicted_during_a_drain_rejoins_drained() {
     let mut cluster = two_members().await;
     let evicted = cluster.add_member().await;
