@@ -18,6 +18,7 @@ use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
 use crate::telemetry::event::FenceReason;
 use crate::telemetry::statistics::Withdrawal;
+use crate::telemetry::warn_throttled;
 
 /// The state machine, and the details of its causes.
 pub(crate) struct SharedDeparture {
@@ -203,7 +204,9 @@ impl Node {
     fn cut_off(&self, grains: Grains) {
         for activation in self.activations_where(|handle| grains == Grains::All || handle.needs_reserve()) {
             if let Some(handle) = self.activation_handle(activation) {
-                self.telemetry.tally.count_cut_off(handle.identity());
+                let identity = handle.identity();
+                warn_throttled!(self, %identity, "a grain is stopped, because the grace period is ending");
+                self.telemetry.tally.count_cut_off(identity);
                 handle.end(deactivation::Cause::CutOff, Start::Now);
             }
         }

@@ -74,7 +74,7 @@ impl Instance {
         }
 
         let report = node.telemetry.tally.report();
-        if let Some(report) = report.filter(|_| node.role == Role::Member) {
+        if let Some(report) = report.filter(|_| node.role == Role::Member && node.hosts()) {
             log_report(report);
         }
         LeaveOutcome { report: report.unwrap_or_default(), left, stopped }
@@ -193,7 +193,15 @@ fn is_only_host(node: &Node, kind: &str) -> bool {
 }
 
 fn log_report(Report { moved, stored, cut_off, lost_unsaved_states, lost_memory, failed_hooks }: Report) {
-    logging::info!(moved, stored, cut_off, lost_unsaved_states, lost_memory, "this member has ended its grains");
+    logging::info!(
+        moved,
+        stored,
+        cut_off,
+        lost_unsaved_states,
+        lost_memory,
+        failed_hooks,
+        "this member has ended its grains"
+    );
     if failed_hooks > 0 {
         logging::warn!(grains = failed_hooks, "this member has stopped grains whose on_deactivate did not succeed");
     }
