@@ -326,6 +326,10 @@ impl Driver {
         !is_full && !inner.machine.is_suspended() && inner.startup != Startup::Postponed
     }
 
+    pub(crate) fn has_record(&self) -> bool {
+        self.lock().machine.has_record()
+    }
+
     /// Whether all finished turns have committed or failed for good.
     pub(crate) fn is_settled(&self) -> bool {
         self.lock().machine.is_settled()

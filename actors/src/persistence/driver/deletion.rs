@@ -55,8 +55,4 @@ impl Driver {
             struct_grain.job_hooks.get_or_init(|| Arc::downgrade(hooks) as _);
         }
     }
-
-    pub(crate) fn has_record(&self) -> bool {
-        self.lock().machine.has_record()
-    }
 }
