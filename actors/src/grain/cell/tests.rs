@@ -759,6 +759,7 @@ async fn fenced_node_returns_queued_calls() {
 
 /// A turn asks under the lock of its driver, which others take under the locks of the cell.
 #[tokio::test]
+#[expect(clippy::disallowed_methods, reason = "a runtime would wait for a task that has deadlocked")]
 async fn request_to_stop_needs_no_lock_of_the_cell() {
     let fixture = Fixture::open("a", settings()).await;
     let _work = lock(&fixture.cell.work);

@@ -124,6 +124,7 @@ async fn actor_start_is_retried_after_a_storage_outage() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a runtime would wait for a task that has deadlocked")]
 fn actor_may_ask_to_stop_while_a_message_is_admitted() {
     let ending = ActorEnding::new(false);
     let (done, returned) = std::sync::mpsc::channel();
