@@ -340,7 +340,7 @@ impl GrainContext {
     fn span(&self, message: &Envelope) -> Option<Box<CallSpan>> {
         self.cluster.original_node().config.propagator.as_ref()?;
         let side = if message.origin.deadline.is_some() { Side::Server } else { Side::Consumer };
-        let link = self.known_driver().and_then(|driver| driver.turn(|turn| turn.trace_link.take())?);
+        let link = self.known_driver().and_then(|driver| driver.pipeline.turn(|turn| turn.trace_link.take())?);
         let relation = link.as_deref().map_or(Relation::ChildOf(message.origin.trace()), Relation::LinkedTo);
         self.cluster.span(side, &self.identity, &message.message, relation)
     }
@@ -374,7 +374,7 @@ impl GrainContext {
     }
 
     fn is_committing(&self) -> bool {
-        self.known_driver().is_some_and(|driver| !driver.is_settled())
+        self.known_driver().is_some_and(|driver| !driver.pipeline.is_settled())
     }
 
     /// Records an error of this grain in the telemetry and in the span.
@@ -467,7 +467,7 @@ impl GrainContext {
     pub fn stop(&self) {
         // Stopping immediately would pass that message to the next activation, which would stop too, and so on.
         let is_active = self.change_phase(ACTIVATING, STOP_DEFERRED) == ACTIVE;
-        if is_active && !self.known_driver().is_some_and(|driver| driver.recovery().defer_stop()) {
+        if is_active && !self.known_driver().is_some_and(|driver| driver.defer_stop()) {
             self.cluster.deactivate(self.activation);
         }
     }
@@ -498,7 +498,9 @@ impl GrainContext {
         match self.take_parcel(ending) {
             Some(parcel) => parts.directory.parked(node, ended, &self.identity, parcel),
             None => {
-                if matches!(ended, Ended::Deactivated(..)) && self.known_driver().is_some_and(|it| it.has_record()) {
+                if matches!(ended, Ended::Deactivated(..))
+                    && self.known_driver().is_some_and(|it| it.pipeline.has_record())
+                {
                     node.telemetry.tally.count_stored(&self.identity);
                 }
                 parts.directory.ended(node, ended);

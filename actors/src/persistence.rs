@@ -1,6 +1,7 @@
 //! Layer 6: performs the effects of the state machines in [`gristmill_core::transaction`], and queries stored data.
 
 pub(crate) mod answers;
+mod backend;
 mod calls;
 mod change;
 mod delete;
@@ -21,7 +22,7 @@ pub(crate) use self::driver::deletion::DeletingTurn;
 #[cfg(feature = "serde")]
 pub(crate) use self::driver::deletion::JobHooks;
 #[cfg(feature = "serde")]
-pub(crate) use self::driver::flusher::{FlushHost, Flusher};
+pub(crate) use self::driver::flusher::FlushHost;
 #[cfg(feature = "serde")]
 pub(crate) use self::driver::participant::{KeyCheck, PartCaller};
 pub(crate) use self::driver::{Caller, CommitStatus, Driver, KeyedStep, Needs, OpenTurn, TurnEnd, TurnPermit};

@@ -184,7 +184,7 @@ impl Cell {
     #[inline]
     fn expedite_commits(&self) {
         if let Some(driver) = self.context.known_driver() {
-            driver.expedite_commits();
+            driver.pipeline.expedite_commits();
         }
     }
 
@@ -207,7 +207,7 @@ impl Cell {
     /// Fails the local calls that have expired while they wait for a commit, and returns the next deadline.
     fn expire_unsaved(&self, now: Instant) -> Option<Instant> {
         let mut expired = Vec::new();
-        let next = self.context.known_driver()?.expire(now, &mut expired);
+        let next = self.context.known_driver()?.pipeline.expire(now, &mut expired);
         for caller in expired {
             caller.fail(Failure::DeadlinePassed { sent: true });
         }
@@ -339,7 +339,7 @@ impl ActivationHandle for Cell {
     }
 
     fn memory_use(&self) -> MemoryUse {
-        self.context.known_driver().and_then(|driver| driver.memory_use()).unwrap_or(MemoryUse::PLAIN)
+        self.context.known_driver().and_then(|driver| driver.backend.memory_use()).unwrap_or(MemoryUse::PLAIN)
     }
 
     fn reclaim(&self) -> Reclaim {

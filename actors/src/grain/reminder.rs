@@ -68,7 +68,8 @@ impl GrainContext {
 
     /// Records a storage failure, so that it does not count against the running durable call.
     fn stored<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
-        let result = if let Some(driver) = self.known_driver() { driver.record_failure(result) } else { result };
+        let result =
+            if let Some(driver) = self.known_driver() { driver.pipeline.record_failure(result) } else { result };
         result.map_err(after_activation)
     }
 

@@ -88,9 +88,9 @@ async fn commit(storage: &Store, command: &Command, count: &mut u64) -> Result<(
 impl Driver {
     /// Carries out a command in place of a turn. Replies with the number of changed calls.
     pub(crate) async fn change(&self, command: &Command) -> Result<Reply, GrainError> {
-        self.settled().await;
+        self.pipeline.settled().await;
         let mut count = 0;
-        match commit(&self.storage, command, &mut count).await {
+        match commit(&self.backend.storage, command, &mut count).await {
             Ok(()) | Err(StorageError::StaleWriter) => Ok(Reply::encoded("", count.encode_to_vec().into())),
             Err(error) => Err(error.into()),
         }

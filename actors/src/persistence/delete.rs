@@ -93,7 +93,7 @@ impl GrainRef {
 impl Driver {
     /// Makes the running turn delete the grain, and begins one if there is none.
     pub(crate) fn begin_deletion(&self) {
-        self.begin_turn();
-        self.turn(|turn| turn.transaction.delete_grain(Vec::new()));
+        self.pipeline.begin_turn();
+        self.pipeline.turn(|turn| turn.transaction.delete_grain(Vec::new()));
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::mem::replace;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -42,16 +43,17 @@ impl Cell {
     #[inline]
     pub(super) fn is_limited(driver: &Driver, message: &Envelope) -> bool {
         // The ticks of a kind share a queue, and those of a game loop must not wait for others.
-        let is_exempt = || driver.serves_from_memory() && (message.is_tick() || message.origin.metadata.is_implicit());
-        driver.admission().limits(|| driver.work_of(message)) && !is_exempt()
+        let is_exempt =
+            || driver.pipeline.serves_from_memory() && (message.is_tick() || message.origin.metadata.is_implicit());
+        driver.backend.admission().limits(|| driver.backend.work_of(message)) && !is_exempt()
     }
 
     /// Gets the permit for the turn of a dequeued message. Returns `false` if that is answered or queued again.
-    pub(super) async fn admit(&self, driver: &Driver, message: &Envelope, work: Work<'_>) -> bool {
-        let Some(permit) = driver.admission().try_acquire(work) else {
-            return driver.has_permit() || Box::pin(self.await_admission(driver, message, work)).await;
+    pub(super) async fn admit(&self, driver: &Arc<Driver>, message: &Envelope, work: Work<'_>) -> bool {
+        let Some(permit) = driver.backend.admission().try_acquire(work) else {
+            return driver.pipeline.has_permit() || Box::pin(self.await_admission(driver, message, work)).await;
         };
-        driver.hold_permit(permit);
+        driver.pipeline.hold_permit(permit);
         true
     }
 
@@ -160,14 +162,14 @@ impl Cell {
         candidates.into_iter().find(|work| self.context.cluster.original_node().admission.is_overloaded(*work))
     }
 
-    async fn await_admission(&self, driver: &Driver, message: &Envelope, work: Work<'_>) -> bool {
+    async fn await_admission(&self, driver: &Arc<Driver>, message: &Envelope, work: Work<'_>) -> bool {
         let Some(behind) = self.set_waiting(message) else { return false };
-        let admission = driver.admission();
+        let admission = driver.backend.admission();
         let waited = tokio::select! {
             biased;
             permit = admission.acquire(work, behind) => Ok(permit),
             urgency = self.dequeue_until_urgent(|| ()) => Err(urgency),
-            () = driver.outage_blocks_memory() => Err(Urgency::Outage),
+            () = driver.recovery().outage_blocks_memory() => Err(Urgency::Outage),
         };
         if !self.end_waiting() {
             return false;
@@ -179,12 +181,12 @@ impl Cell {
             Err(_) => Some(admission.force_acquire(work)),
         };
         let Some(permit) = permit else {
-            self.take_caller().reply.fail(driver.failure_of_shed_call());
+            self.take_caller().reply.fail(driver.backend.failure_of_shed_call());
             return false;
         };
-        driver.hold_permit(permit);
+        driver.pipeline.hold_permit(permit);
         // A commit may have failed in the meantime.
-        if !driver.is_ready() || driver.is_closed() {
+        if !driver.pipeline.is_ready() || driver.pipeline.is_closed() {
             self.requeue_first(message);
             return false;
         }

@@ -26,7 +26,7 @@ impl Cell {
         let participant = driver.participant();
         let call = decode(message)?;
         participant.check_kind(&call)?;
-        driver.record_use();
+        driver.backend.record_use();
         if call.only_activates {
             self.take_caller().reply.answer(Reply::empty());
             return Ok(InternalStep::Done);
@@ -107,7 +107,7 @@ impl Cell {
     async fn await_earlier_changes(&self, driver: &Arc<Driver>, message: &Envelope) -> Result<bool, GrainError> {
         let participant = driver.participant();
         if driver.flusher().is_some() {
-            let flushed = self.run("flush", None, &mut self.running(), || participant.flush()).await;
+            let flushed = self.run("flush", None, &mut self.running(), || driver.flush_before_part()).await;
             flushed.map_err(GrainError::internal)??;
             if !self.is_still_wanted(message).await {
                 return Ok(false);
@@ -132,7 +132,7 @@ impl Cell {
     ) {
         let participant = driver.participant();
         let ended = || async {
-            match participant.prepare(&mut visit, message, answer).await {
+            match driver.prepare_part(&mut visit, message, answer).await {
                 Ok(result) => {
                     self.report_wait(&visit.call);
                     participant.complete(visit, message, result, self).await;

@@ -68,19 +68,20 @@ impl Cell {
 
     /// Lets the commit of the next turn wait for a permit, unless a caller or a drain would wait with it.
     fn allow_commit_delay(&self, driver: &Driver) {
-        if !driver.is_expedited() || !driver.is_settled() {
+        if !driver.pipeline.is_expedited() || !driver.pipeline.is_settled() {
             return;
         }
         let work = lock(&self.work);
         let inner = self.lock();
         let mut queued = work.iter().flat_map(|work| &work.queue).chain(&inner.mailbox);
         if !self.is_closed() && !queued.any(Envelope::is_direct_call) {
-            driver.allow_commit_delay();
+            driver.pipeline.allow_commit_delay();
         }
     }
 
     fn needs_of_published(&self, driver: &Driver, published: &Published) -> Needs {
-        let is_in_memory = published.live.is_some() && (driver.serves_from_memory() || driver.is_memory_grain());
+        let is_in_memory =
+            published.live.is_some() && (driver.pipeline.serves_from_memory() || driver.is_memory_grain());
         Needs {
             method: (!is_in_memory).then(|| SmolStr::new(&published.method)),
             limit: self.settings.max_concurrent_durable_calls.filter(|_| published.may_run_handler()),

@@ -21,7 +21,7 @@ impl Cell {
         message: &Envelope,
         reply: &Reply,
     ) -> Result<(), StorageError> {
-        let Some(hooks) = driver.job_hooks() else { return Ok(()) };
+        let Some(hooks) = driver.readers.job_hooks() else { return Ok(()) };
         let caller = message.origin.metadata.calling_job().filter(|_| message.origin.deadline.is_some());
         hooks.end_jobs(&DeletingTurn { caller, reply, queued_messages: &|| self.queued_job_messages(driver) }).await
     }
@@ -29,7 +29,7 @@ impl Cell {
     /// Rejects the dequeued call of a job if the grain was deleted since the job began. Returns `true` if it has.
     #[cold]
     pub(super) fn reject_if_deleted(&self, caller: &CallingJob) -> bool {
-        let hooks = self.context.known_driver().and_then(|driver| driver.job_hooks());
+        let hooks = self.context.known_driver().and_then(|driver| driver.readers.job_hooks());
         if hooks.is_none_or(|hooks| hooks.admits_call(caller)) {
             return false;
         }

@@ -27,7 +27,7 @@ impl Cell {
         if !self.may_resume(message).await {
             return Ok(InternalStep::Done);
         }
-        if driver.is_start_postponed() && driver.is_awaited(&published, state) {
+        if driver.pipeline.is_start_postponed() && driver.is_awaited(&published, state) {
             Box::pin(self.start_before(driver, message)).await;
             return Ok(InternalStep::Done);
         }

@@ -41,7 +41,7 @@ impl Cell {
             flusher.expedite();
             return Reclaim::Storing;
         }
-        if !driver.is_settled() && !only_ticks {
+        if !driver.pipeline.is_settled() && !only_ticks {
             return Reclaim::Refused;
         }
         self.apply(&mut inner, Cause::MemoryPressure, Start::Deferred);

@@ -15,14 +15,14 @@ impl Cell {
     #[inline(never)]
     pub(super) fn prepare_turn<'a>(&'a self, driver: &'a Arc<Driver>, message: &'a Envelope) -> BoxFuture<'a, bool> {
         Box::pin(async move {
-            if !driver.is_settled() {
+            if !driver.pipeline.is_settled() {
                 // The wait may outlast an outage. In the queue, the message expires without having run.
                 self.requeue_first(message);
                 self.await_commits(driver).await;
                 return false;
             }
-            driver.recovery().resume();
-            if driver.is_start_postponed() {
+            driver.pipeline.resume();
+            if driver.pipeline.is_start_postponed() {
                 let checked =
                     self.run("check for work", None, &mut self.running(), || driver.needs_hooks(message)).await;
                 let Some(needs_hooks) = checked.unwrap_or(Some(true)) else { return false };

@@ -55,7 +55,7 @@ impl Cell {
         let driver = self.context.known_driver();
         if self.has_reached(Phase::Aborted)
             && let Some(driver) = driver
-            && Box::pin(driver.recovery().finish_after_stop()).await
+            && Box::pin(driver.finish_after_stop()).await
         {
             self.ending.update(Ending::finish_hook);
         }
@@ -67,7 +67,7 @@ impl Cell {
             TaskExit::Deactivated(cause) => self.apply(&mut self.lock(), *cause, Start::Now),
             TaskExit::Cancelled => {}
         }
-        if driver.is_some_and(|driver| driver.has_deleted()) {
+        if driver.is_some_and(|driver| driver.pipeline.has_deleted()) {
             self.apply(&mut self.lock(), Cause::Deleted, Start::Now);
         }
         self.context.report_unfinished_hook(self.ending());
@@ -108,7 +108,7 @@ impl Cell {
         }
         let made = self.run("on_activate", self.settings.activation_timeout, &mut running, || activation).await;
         Running::recycle(running);
-        let is_postponed = || self.context.known_driver().is_some_and(|driver| driver.is_start_postponed());
+        let is_postponed = || self.context.known_driver().is_some_and(|driver| driver.pipeline.is_start_postponed());
         if self.settings.has_on_deactivate && matches!(made, Ok(Ok(_))) && !is_postponed() {
             self.ending.update(Ending::require_hook);
         }
@@ -131,7 +131,7 @@ impl Cell {
                 if let Some((mut permit, driver)) = permit.zip(self.context.known_driver()) {
                     // Its call may have been cancelled in the meantime.
                     permit.suspend();
-                    driver.hold_permit(permit);
+                    driver.pipeline.hold_permit(permit);
                 }
                 self.lock().activated = true;
                 self.context.activated();
@@ -161,12 +161,12 @@ impl Cell {
         Box::pin(async move {
             self.context.shut_down_tasks().await;
             if let Some(driver) = self.context.known_driver() {
-                driver.settled().await;
-                if driver.is_closed() {
+                driver.pipeline.settled().await;
+                if driver.pipeline.is_closed() {
                     // The grain's memory differs from what is stored.
                     driver.finish().await;
                     driver.checked().await;
-                    return TaskExit::Deactivated(if driver.has_deleted() {
+                    return TaskExit::Deactivated(if driver.pipeline.has_deleted() {
                         Cause::Deleted
                     } else {
                         Cause::CommitFailed

@@ -65,7 +65,7 @@ impl Cell {
                 driver.wake(message.data.decode().unwrap_or_default());
                 InternalStep::Done
             }
-            DELETE if !self.admit(driver, message, driver.work_of(message)).await => InternalStep::Done,
+            DELETE if !self.admit(driver, message, driver.backend.work_of(message)).await => InternalStep::Done,
             DELETE => {
                 driver.begin_deletion();
                 Box::pin(self.end_exclusive_turn(driver, message, Reply::empty())).await;
@@ -91,7 +91,7 @@ impl Cell {
         if let Some(visit) = driver.participant().take_visit() {
             return Box::pin(self.end_part(driver, message, *visit, answer)).await;
         }
-        let is_deleting = answer.is_ok() && driver.is_deleting();
+        let is_deleting = answer.is_ok() && driver.pipeline.is_deleting();
         let prepare = async |reply: &Reply| {
             if is_deleting {
                 self.end_jobs(driver, message, reply).await?;
@@ -101,13 +101,13 @@ impl Cell {
         let ended = || async {
             let prepared = if let Ok(reply) = &answer { prepare(reply).await } else { Ok(Vec::new()) };
             let reminders = prepared.unwrap_or_else(|error| {
-                driver.turn(|turn| turn.fail(read_error(error).into()));
+                driver.pipeline.turn(|turn| turn.fail(read_error(error).into()));
                 Vec::new()
             });
             self.end_turn_of(Some(message), answer);
-            driver.settled().await;
+            driver.pipeline.settled().await;
             // After a failed commit, the grain may have been deleted anyway.
-            if is_deleting && driver.is_closed() {
+            if is_deleting && driver.pipeline.is_closed() {
                 self.drop_own_messages(&reminders);
             }
             driver.restore_reminders(reminders).await;
@@ -120,7 +120,7 @@ impl Cell {
 
     /// Waits until no commit is pending. Callers time out if their deadline passes in the meantime.
     pub(super) async fn await_commits(&self, driver: &Driver) {
-        let _ = self.run("await commits", None, &mut self.running(), || driver.settled()).await;
+        let _ = self.run("await commits", None, &mut self.running(), || driver.pipeline.settled()).await;
     }
 
     /// Recreates the grain if it holds changes in memory that were rolled back.
@@ -141,7 +141,7 @@ impl Cell {
         }
         if grain.is_none() {
             driver.close();
-            driver.settled().await;
+            driver.pipeline.settled().await;
             return Break(Cause::ReloadFailed);
         }
         Continue(())
@@ -245,7 +245,7 @@ impl Cell {
             match step {
                 KeyedStep::Runs => {
                     if call.job_depth > 0 {
-                        driver.turn(|turn| turn.transaction.set_job_depth(call.job_depth));
+                        driver.pipeline.turn(|turn| turn.transaction.set_job_depth(call.job_depth));
                     }
                     let call = Envelope {
                         message: SmolStr::new(call.method),

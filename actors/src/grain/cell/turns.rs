@@ -146,7 +146,7 @@ impl<'c> Turns<'c> {
                 .cell
                 .context
                 .known_driver()
-                .is_none_or(|driver| driver.is_ready() && !Cell::is_limited(driver, message))
+                .is_none_or(|driver| driver.pipeline.is_ready() && !Cell::is_limited(driver, message))
             && message.origin.metadata.calling_job().is_none()
         {
             self.begin(Source::Direct);
@@ -165,7 +165,7 @@ impl<'c> Turns<'c> {
         let Some(message) = &self.message else { return Break(cell.deactivate(&mut **grain).await) };
 
         // Before a reserved message begins its turn, which cannot be put back.
-        if let Some(driver) = cell.context.known_driver().filter(|driver| !driver.is_ready())
+        if let Some(driver) = cell.context.known_driver().filter(|driver| !driver.pipeline.is_ready())
             && !cell.prepare_turn(driver, message).await
         {
             return Continue(false);
@@ -181,7 +181,7 @@ impl<'c> Turns<'c> {
             && (!message.is_reserved() || message.is_tick())
             && Cell::is_limited(driver, message)
         {
-            if !Box::pin(cell.admit(driver, message, driver.work_of(message))).await {
+            if !Box::pin(cell.admit(driver, message, driver.backend.work_of(message))).await {
                 return cell.skip_turn();
             }
             self.begun = Instant::now();
@@ -233,7 +233,7 @@ impl Cell {
     /// Returns the permit of a message that has not led to a turn.
     fn skip_turn(&self) -> ControlFlow<TaskExit, bool> {
         if let Some(driver) = self.context.known_driver() {
-            driver.release_permit();
+            driver.pipeline.release_permit();
         }
         Continue(false)
     }
@@ -254,12 +254,12 @@ impl Cell {
     #[inline(always)]
     fn set_call_context(&self, message: &Envelope, source: Source, running: &mut Option<Box<Running>>) {
         let driver = self.context.known_driver();
-        let earlier = driver.and_then(|driver| driver.earlier());
+        let earlier = driver.and_then(|driver| driver.pipeline.earlier());
         let Some(running) = running else { return };
         if let Some(driver) = driver {
             let Origin { deadline, metadata, .. } = &message.origin;
             let is_one_way = deadline.is_none() && source == Source::Direct && !metadata.is_implicit();
-            running.fails_in_outage = driver.serves_from_memory() && !(is_one_way && driver.is_memory_grain());
+            running.fails_in_outage = driver.pipeline.serves_from_memory() && !(is_one_way && driver.is_memory_grain());
         }
         running.origin.clone_from(&message.origin);
         running.earlier = earlier;
@@ -377,8 +377,8 @@ impl Cell {
             caller.reply.answer(answer);
             return false;
         };
-        if driver.memory_use().is_some() && self.lock().is_in_use {
-            driver.record_use();
+        if driver.backend.memory_use().is_some() && self.lock().is_in_use {
+            driver.backend.record_use();
         }
         let local = caller.deadline.filter(|_| caller.reply.is_local());
         let TurnEnd { is_pending, must_reload } = driver.end_turn(caller, answer, message);
@@ -395,7 +395,7 @@ impl Cell {
         let mut slot = lock(&self.work);
         let work = slot.get_or_insert_default();
         work.end_running();
-        if self.context.known_driver().is_some_and(|driver| driver.is_closed()) {
+        if self.context.known_driver().is_some_and(|driver| driver.pipeline.is_closed()) {
             return Poll::Ready(NextStep::Proceed);
         }
         loop {

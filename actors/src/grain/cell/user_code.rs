@@ -98,7 +98,7 @@ impl<'a> Execution<'a> {
     /// Called when the code of a turn waits.
     pub(super) fn suspend_permit(&self) {
         if let Some(driver) = self.cell.context.known_driver() {
-            driver.suspend_permit();
+            driver.pipeline.suspend_permit();
         }
     }
 
@@ -118,7 +118,8 @@ impl Cell {
     pub(super) fn running(&self) -> Option<Box<Running>> {
         let mut running = Running::new(Arc::clone(&self.context.identity), self.context.cluster.id()).boxed();
         running.is_local = self.settings.is_local;
-        running.fails_in_outage = self.context.known_driver().is_some_and(|driver| driver.serves_from_memory());
+        running.fails_in_outage =
+            self.context.known_driver().is_some_and(|driver| driver.pipeline.serves_from_memory());
         Some(running)
     }
 

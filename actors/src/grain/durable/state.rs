@@ -191,7 +191,7 @@ impl StateBinding {
                 return Err(StorageError::Invalid(format!("the index {id} reads a {state}, but the state is a {own}")));
             }
 
-            self.driver.check_indexes().await?;
+            self.driver.backend.check_indexes().await?;
             match self.driver.load().await? {
                 Some(Record { schema: stored, .. }) if stored > known => {
                     Err(StorageError::NewerSchema { stored, known })
@@ -223,12 +223,12 @@ impl StateBinding {
 
     /// Marks the running turn as one that changes the state. Returns `false` outside a turn.
     fn touch_turn(&self) -> bool {
-        self.driver.turn(|turn| turn.transaction.touch()).is_some()
+        self.driver.pipeline.turn(|turn| turn.transaction.touch()).is_some()
     }
 
     fn save_or_fail_turn(&mut self, record: Result<Record, StorageError>) -> Result<(), StorageError> {
         if let Err(error) = &record {
-            self.driver.turn(|turn| turn.fail(error.clone().into()));
+            self.driver.pipeline.turn(|turn| turn.fail(error.clone().into()));
         }
         self.save_with_turn(Some(record?));
         Ok(())
@@ -239,7 +239,7 @@ impl StateBinding {
         let rows = index::changes(&self.driver.grain().identity, &self.entries, &entries);
         self.entries = entries;
         self.is_saved = record.as_ref().is_some_and(has_state);
-        self.driver.turn(|turn| turn.transaction.save(new_data(record), rows));
+        self.driver.pipeline.turn(|turn| turn.transaction.save(new_data(record), rows));
     }
 
     async fn save(&mut self, record: Option<Record>) -> Result<(), StorageError> {
@@ -256,7 +256,7 @@ impl StateBinding {
         let has_rows = self.driver.has_rows().await.map_err(read_error)?;
         // Rows need a record, whose version fences stale activations.
         let record = has_rows.then(|| Record { version: 0, schema: 0, data: Bytes::new() });
-        if self.driver.turn(|_| ()).is_some() {
+        if self.driver.pipeline.turn(|_| ()).is_some() {
             self.save_with_turn(record);
             return Ok(());
         }

@@ -99,7 +99,7 @@ enum When {
 impl Turn {
     pub(crate) fn begin(context: &GrainContext) -> Result<Self, StorageError> {
         let driver = context.driver().ok_or(StorageError::NoStorage)?;
-        driver.begin_turn();
+        driver.pipeline.begin_turn();
         Ok(Self::new(Scope { context: context.for_turn(), driver: Arc::clone(driver) }, Box::new(())))
     }
 }
@@ -187,7 +187,7 @@ impl<G> Turn<G> {
     /// - A later call activates a new grain that knows none of the old idempotency keys, including the key of this
     ///   call.
     pub fn delete_grain(&self) {
-        self.scope.driver.turn(|turn| turn.transaction.delete_grain(Vec::new()));
+        self.scope.driver.pipeline.turn(|turn| turn.transaction.delete_grain(Vec::new()));
     }
 
     /// Executes an SQL statement on your own tables, atomically with this turn's commit. A stale activation writes
@@ -204,13 +204,13 @@ impl<G> Turn<G> {
     /// idempotency key for external services, such as a payment provider.
     #[must_use]
     pub fn id(&self) -> String {
-        self.scope.driver.turn(OpenTurn::id).map(|id| format!("{id:032x}")).unwrap_or_default()
+        self.scope.driver.pipeline.turn(OpenTurn::id).map(|id| format!("{id:032x}")).unwrap_or_default()
     }
 
     /// The time for which this call was scheduled, rounded up to a millisecond. For other calls, the current time.
     #[must_use]
     pub fn due(&self) -> SystemTime {
-        let due = self.scope.driver.turn(|turn| Duration::from_millis(turn.due)).filter(|due| !due.is_zero());
+        let due = self.scope.driver.pipeline.turn(|turn| Duration::from_millis(turn.due)).filter(|due| !due.is_zero());
         SystemTime::UNIX_EPOCH + due.unwrap_or_else(since_1970)
     }
 }
@@ -222,7 +222,7 @@ impl Scope {
 
     /// Adds row changes or statements to the transaction. An error fails the turn.
     pub(crate) fn change(&self, change: impl FnOnce(&mut Transaction<Sql>) -> Result<(), GrainError>) {
-        self.driver.turn(|turn| {
+        self.driver.pipeline.turn(|turn| {
             // The grain's fields may mirror the change, so a rollback must reload the grain.
             turn.transaction.touch();
             if let Err(problem) = self.context.check_may_store().and_then(|()| change(&mut turn.transaction)) {
@@ -257,7 +257,7 @@ impl Scope {
             return call;
         }
         let (traceparent, tracestate) = w3c::split(&context);
-        let depth = self.driver.turn(|turn| turn.trace_depth).unwrap_or_default();
+        let depth = self.driver.pipeline.turn(|turn| turn.trace_depth).unwrap_or_default();
         let is_link = call.due != 0 || depth >= MAX_TRACE_DEPTH || Running::loops(self.context.cluster.id(), &target);
         let trace = Some(Box::new(StoredTrace { tracestate: tracestate.into(), is_link, depth }));
         StoredCall { traceparent: traceparent.into(), trace, ..call }
@@ -265,7 +265,7 @@ impl Scope {
 
     fn add(&self, call: Result<Outgoing, GrainError>) -> Sent<'_> {
         let call = call.and_then(|call| self.context.check_outgoing(&call).map(|()| call));
-        let position = self.driver.turn(|turn| {
+        let position = self.driver.pipeline.turn(|turn| {
             match call.and_then(|call| turn.transaction.push(call).map_err(GrainError::internal)) {
                 Ok(position) => Some(position),
                 Err(problem) => {
@@ -288,7 +288,7 @@ impl Sent<'_> {
 
     fn set_fallback(self, call: Captured) {
         let call = call.checked().and_then(|(call, _)| self.turn.context.check_target(&call).map(|()| call));
-        self.turn.driver.turn(|turn| match (call, self.position) {
+        self.turn.driver.pipeline.turn(|turn| match (call, self.position) {
             (Ok(call), Some(position)) => turn.transaction.set_fallback(position, call),
             (Err(problem), _) => turn.fail(problem),
             (Ok(_), None) => {}
@@ -328,7 +328,7 @@ impl<'a> Later<'a> {
         };
         let sent = self.schedule(call, timetable.next());
         let Some(position) = sent.position else { return sent };
-        let replaces_own = self.turn.driver.turn(|turn| {
+        let replaces_own = self.turn.driver.pipeline.turn(|turn| {
             turn.transaction.set_timetable(position, timetable);
             self.id.is_none() && turn.transaction.replaces_own_series(position)
         });

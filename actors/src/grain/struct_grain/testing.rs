@@ -48,7 +48,7 @@ pub fn has_sent<G>(turn: &Turn<G>, call: impl OutgoingCall) -> bool {
         Outgoing::Send(sent) | Outgoing::Schedule(_, sent) => hash(sent) == hash(&call),
         Outgoing::Cancel(..) | Outgoing::Unschedule(_) | Outgoing::Defer(_) | Outgoing::CancelDeferred(_) => false,
     };
-    turn.scope.driver.turn(|turn| turn.transaction.calls().iter().any(is_equal)).unwrap_or(false)
+    turn.scope.driver.pipeline.turn(|turn| turn.transaction.calls().iter().any(is_equal)).unwrap_or(false)
 }
 
 /// Returns the period of the timer that the turn has started for an equal call, unless it has stopped it again.

@@ -3,12 +3,13 @@
 use std::cell::Cell;
 
 use futures_util::future::join_all;
+use gristmill_messages::ActivationId;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
-use super::Driver;
 use crate::call::{GrainError, Reply, ReplyTo};
+use crate::node::Node;
 use crate::node::topics::outbox::STALL_TIMEOUT;
 use crate::node::topics::work::TopicWork;
 
@@ -50,28 +51,26 @@ impl Actions {
             action(status);
         }
     }
-}
 
-impl Driver {
     /// Replies once the topics have a turn's messages, so that what the caller does next cannot overtake them. The turn
     /// has succeeded, so an unreachable topic must not make its call fail.
     pub(super) fn answer_after_publications(
-        &self,
-        actions: Actions,
+        self,
+        node: &Node,
+        activation: ActivationId,
         reply: ReplyTo,
         deadline: Option<Instant>,
         answer: Result<Reply, GrainError>,
     ) {
-        if actions.publications.is_empty() || reply.is_none() {
+        if self.publications.is_empty() || reply.is_none() {
             reply.answer(answer);
             return;
         }
         let remaining = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
         let limit = remaining.map_or(STALL_TIMEOUT, |remaining| STALL_TIMEOUT.min(remaining / 2));
-        let node = self.cluster.original_node();
-        let work = node.topics.work.begin(TopicWork::Publication(self.activation));
+        let work = node.topics.work.begin(TopicWork::Publication(activation));
         node.runtime.spawn(async move {
-            drop(timeout(limit, join_all(actions.publications)).await);
+            drop(timeout(limit, join_all(self.publications)).await);
             reply.answer(answer);
             drop(work);
         });

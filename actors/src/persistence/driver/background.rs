@@ -17,6 +17,7 @@ use tokio::time::sleep;
 
 use super::Driver;
 use super::permit::{LimitPermits, TurnPermit};
+use super::pipeline::WaitingMessages;
 use crate::call::reserved::{EARLY, JOB, PERMITTED, PUBLISHED};
 use crate::call::{Envelope, Reply, ReplyTo};
 use crate::node::{Limited, Permit, Work};
@@ -36,18 +37,10 @@ pub(crate) struct Needs {
     pub(crate) deaths: u32,
 }
 
-/// The messages with one name that wait for a permit. Their senders bound their number.
-pub(super) struct WaitingMessages {
-    name: SmolStr,
-    messages: VecDeque<Envelope>,
-    /// Dropping it withdraws the request.
-    permit: oneshot::Receiver<TurnPermit>,
-}
-
 impl Driver {
     /// What the ticket needs for the next durable call.
     pub(crate) fn needs_of_ticket(&self, limit: Option<NonZeroUsize>) -> Needs {
-        let inner = self.lock();
+        let inner = self.pipeline.lock();
         let Some(call) = inner.machine.next_call() else { return Needs::default() };
         let method = Some(SmolStr::new(if call.method == JOB { Work::JOBS } else { &call.method }));
         if call.runs_user_code() {
@@ -59,7 +52,7 @@ impl Driver {
 
     /// Gives the next turn its permits, if that needs no wait. `granted` is what the message has waited for.
     pub(crate) fn try_admit(&self, message: &Envelope, needs: &Needs, granted: Option<TurnPermit>) -> bool {
-        let mut inner = self.lock();
+        let mut inner = self.pipeline.lock();
         let is_free = needs.method.is_none() && needs.limit.is_none();
         // Another message may have become the first one during the wait.
         inner.permit = match granted.filter(|permit| permit.covers(needs)) {
@@ -72,7 +65,7 @@ impl Driver {
 
     /// Makes a message wait that was not [admitted](Self::try_admit).
     pub(crate) fn defer(self: &Arc<Self>, message: &Envelope, caller: ReplyTo, needs: Needs) {
-        let mut inner = self.lock();
+        let mut inner = self.pipeline.lock();
         inner.machine.defer_ticket();
         let message = message.copy_for(caller);
         if let Some(waiting) = inner.waiting.iter_mut().find(|waiting| waiting.name == message.message) {
@@ -82,12 +75,12 @@ impl Driver {
         let (sender, permit) = oneshot::channel();
         inner.waiting.push(WaitingMessages { name: message.message.clone(), messages: [message].into(), permit });
         drop(inner);
-        spawn_boxed_on(&self.cluster.original_node().runtime, Arc::clone(self).await_permit(needs, sender));
+        spawn_boxed_on(&self.backend.node().runtime, Arc::clone(self).await_permit(needs, sender));
     }
 
     /// Takes the messages that a [`PERMITTED`] is for, and the permit for the first of them.
     pub(crate) fn take_permitted(&self) -> Option<(VecDeque<Envelope>, TurnPermit)> {
-        let mut inner = self.lock();
+        let mut inner = self.pipeline.lock();
         let mut permitted = inner.waiting.extract_if(.., |waiting| !waiting.permit.is_empty()).next()?;
         inner.waiting.shrink_to_fit();
         Some((permitted.messages, permitted.permit.try_recv().ok()?))
@@ -95,12 +88,12 @@ impl Driver {
 
     /// Whether background work waits outside the mailbox.
     pub(crate) fn awaits_permit(&self) -> bool {
-        !self.lock().waiting.is_empty()
+        !self.pipeline.lock().waiting.is_empty()
     }
 
     /// The requests of jobs among that work.
     pub(crate) fn waiting_job_messages(&self) -> Vec<Payload> {
-        let inner = self.lock();
+        let inner = self.pipeline.lock();
         let of_jobs = inner.waiting.iter().filter(|waiting| waiting.name == JOB);
         of_jobs.flat_map(|waiting| &waiting.messages).map(|message| message.data.clone()).collect()
     }
@@ -117,20 +110,21 @@ impl Driver {
             permit.limits = Some(Box::new(LimitPermits { deaths: 0, _of_kind: Some(of_kind), _isolation: None }));
         }
         if let Some(method) = needs.method.as_ref().filter(|_| !shares_commit) {
-            permit.admission = Some(self.admission().try_acquire(Work::background(&self.grain.kind, method))?);
+            permit.admission =
+                Some(self.backend.admission().try_acquire(Work::background(&self.backend.grain.kind, method))?);
         }
         Some(permit)
     }
 
     fn request_of_kind(&self, limit: NonZeroUsize) -> Permit {
-        self.cluster.original_node().permits.request(Limited::DurableCalls(self.grain.kind.clone()), limit)
+        self.backend.node().permits.request(Limited::DurableCalls(self.backend.grain.kind.clone()), limit)
     }
 
     /// Admission comes last, so that its permit is not held during another wait.
     async fn await_permit(self: Arc<Self>, needs: Needs, mut sender: oneshot::Sender<TurnPermit>) {
         let (mut turn, end_of_turn) = oneshot::channel();
         let acquire = async {
-            let isolation = self.cluster.original_node().permits.isolate(needs.deaths).await;
+            let isolation = self.backend.node().permits.isolate(needs.deaths).await;
             let of_kind = needs.limit.map(|limit| self.request_of_kind(limit));
             if let Some(permit) = &of_kind {
                 permit.granted().await;
@@ -138,7 +132,8 @@ impl Driver {
             let limits = LimitPermits { deaths: needs.deaths, _of_kind: of_kind, _isolation: Some(end_of_turn) };
             let mut permit = TurnPermit { admission: None, limits: needs.has_limits().then(|| Box::new(limits)) };
             if let Some(method) = &needs.method {
-                permit.admission = self.admission().acquire(Work::background(&self.grain.kind, method), 0).await;
+                permit.admission =
+                    self.backend.admission().acquire(Work::background(&self.backend.grain.kind, method), 0).await;
             }
             (permit, isolation)
         };
@@ -151,13 +146,17 @@ impl Driver {
 
         // The turns that are ahead in the mailbox may take any time.
         if let Some(admission) = &mut permit.admission
-            && self.cluster.activation_handle(self.activation).is_some_and(|handle| handle.status().is_busy)
+            && self
+                .backend
+                .cluster
+                .activation_handle(self.backend.activation)
+                .is_some_and(|handle| handle.status().is_busy)
         {
             admission.suspend();
         }
         // Sending fails if the activation has ended.
         drop(sender.send(permit));
-        self.enqueue_hint(Envelope::new(SmolStr::new_static(PERMITTED), Payload::default()));
+        self.backend.enqueue_hint(Envelope::new(SmolStr::new_static(PERMITTED), Payload::default()));
         let Some(isolation) = isolation else { return };
         tokio::select! {
             biased;
@@ -172,7 +171,7 @@ impl Driver {
             |message: &Envelope| message.origin.deadline.is_some_and(|it| it.begin.elapsed() >= RESEND_TIMEOUT);
         loop {
             let mut old = VecDeque::new();
-            if let Some(waiting) = self.lock().waiting.iter_mut().find(|waiting| waiting.name == PUBLISHED) {
+            if let Some(waiting) = self.pipeline.lock().waiting.iter_mut().find(|waiting| waiting.name == PUBLISHED) {
                 (old, waiting.messages) = take(&mut waiting.messages).into_iter().partition(is_old);
             }
             for mut message in old {

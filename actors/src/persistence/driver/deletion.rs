@@ -1,12 +1,9 @@
 //! Lets the jobs of a grain take part in its deletion and its wakes. Their code belongs to a higher layer.
 
-use std::sync::Arc;
-
 use futures_util::future::BoxFuture;
 use gristmill_core::transaction::job::{CallingJob, Message};
 use gristmill_storage::StorageError;
 
-use super::Driver;
 use crate::call::Reply;
 
 /// The jobs of an activation.
@@ -29,30 +26,4 @@ pub(crate) struct DeletingTurn<'a> {
     pub(crate) reply: &'a Reply,
     /// Returns the messages of runners that wait in the mailbox.
     pub(crate) queued_messages: &'a (dyn Fn() -> Vec<Message> + Sync),
-}
-
-impl Driver {
-    /// `None` if the kind has no jobs.
-    pub(crate) fn job_hooks(&self) -> Option<Arc<dyn JobHooks>> {
-        self.struct_grain.as_ref()?.job_hooks.get()?.upgrade()
-    }
-
-    /// Whether the commit of a deletion is known to be stored.
-    pub(crate) fn has_deleted(&self) -> bool {
-        self.lock().machine.has_deleted()
-    }
-
-    /// Whether the running turn deletes the grain.
-    pub(crate) fn is_deleting(&self) -> bool {
-        self.turn(|turn| turn.transaction.is_deletion()).unwrap_or(false)
-    }
-}
-
-#[cfg(feature = "serde")]
-impl Driver {
-    pub(crate) fn set_job_hooks(&self, hooks: &Arc<impl JobHooks + 'static>) {
-        if let Some(struct_grain) = &self.struct_grain {
-            struct_grain.job_hooks.get_or_init(|| Arc::downgrade(hooks) as _);
-        }
-    }
 }

@@ -9,17 +9,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use gristmill_core::departure::Activity;
 use gristmill_core::transaction::Snapshot;
-use gristmill_core::transaction::write_behind::{self, Change, Effect, Event, Flush};
+use gristmill_core::transaction::recovery::{self, Stage};
+use gristmill_core::transaction::write_behind::{self, Change, Event, Flush};
 use gristmill_storage::StorageError;
 use prost::Message as _;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::io::Io;
-use super::{CommitWaiter, Driver, Input, Machine};
+use super::pipeline::Pipeline;
+use super::{CommitWaiter, Executor, Input, Machine};
 use crate::call::storage_error::after_activation;
-use crate::node::Work;
-use crate::runtime::clock::milliseconds;
+use crate::node::{AdmissionPermit, Work};
+use crate::persistence::backend::GrainBackend;
 use crate::runtime::sync::lock;
 use crate::telemetry::losses::Loss;
 use crate::telemetry::unhandled::ErrorSource;
@@ -45,38 +47,33 @@ pub(crate) trait FlushHost: Send + Sync {
 /// Stores the unsaved changes of an activation whose kind has write-behind methods.
 #[derive(Clone, Copy)]
 pub(crate) struct Flusher<'a> {
-    driver: &'a Arc<Driver>,
-    state: &'a FlusherState,
+    pub(super) pipeline: &'a Pipeline,
+    pub(super) executor: &'a dyn Executor,
+    pub(super) backend: &'a GrainBackend,
+    pub(super) state: &'a FlusherState,
 }
 
 pub(super) struct FlusherState {
-    /// Locked until a flush is in the pipeline, because the next one is relative to it. Lock it before the driver.
+    /// Locked until a flush is in the pipeline, because the next one is relative to it. Lock it before the pipeline.
     host: Mutex<Weak<dyn FlushHost>>,
     /// Notified after each input to the machine.
     progress: Notify,
 }
 
-impl Driver {
-    /// `None` if the kind has no write-behind methods.
-    #[inline]
-    pub(crate) fn flusher<'a>(self: &'a Arc<Self>) -> Option<Flusher<'a>> {
-        Some(Flusher { driver: self, state: self.flusher.get()? })
+impl FlusherState {
+    pub(super) fn new(host: Weak<dyn FlushHost>) -> Self {
+        Self { host: Mutex::new(host), progress: Notify::new() }
     }
 }
 
 impl Flusher<'_> {
-    pub(crate) fn install(driver: &Driver, host: Weak<dyn FlushHost>, delay: Duration) {
-        driver.flusher.get_or_init(|| Box::new(FlusherState { host: Mutex::new(host), progress: Notify::new() }));
-        driver.lock().machine.enable_write_behind(milliseconds(delay));
-    }
-
     /// Records the state of a change that has succeeded, without a commit.
     ///
     /// # Errors
     /// Returns the state if the change has to commit.
     #[inline]
     pub(crate) fn write_behind<G>(self, state: G, snapshot: impl FnOnce(G) -> Snapshot) -> Result<(), G> {
-        let mut inner = self.driver.lock();
+        let mut inner = self.pipeline.lock();
         let turn = inner.turn.as_deref();
         let has_failed = turn.is_some_and(|turn| turn.problem.is_some());
         if has_failed || !inner.machine.may_write_behind(turn.map(|turn| &*turn.transaction)) {
@@ -92,19 +89,19 @@ impl Flusher<'_> {
         }
         inner.read = Weak::new();
         if inner.machine.change_in_memory(next) == Change::First {
-            self.driver.submit(inner, Input::WriteBehind(write_behind::Input::Changed));
+            self.executor.submit(inner, Input::WriteBehind(write_behind::Input::Changed));
         }
         Ok(())
     }
 
     /// Whether a change was written behind, and is not known to be stored.
     pub(crate) fn has_unsaved_state(self) -> bool {
-        self.driver.lock().machine.unsaved_since().is_some()
+        self.pipeline.lock().machine.unsaved_since().is_some()
     }
 
     /// Whether the last flush could not encode the state.
     pub(crate) fn has_invalid_state(self) -> bool {
-        self.driver.lock().machine.has_invalid_state()
+        self.pipeline.lock().machine.has_invalid_state()
     }
 
     /// Skips the rest of the delay of the unsaved changes.
@@ -123,7 +120,7 @@ impl Flusher<'_> {
     /// An earlier commit is failing.
     pub(crate) fn enqueue(self) -> Result<(), StorageError> {
         if let Some(io) = self.encode()? {
-            self.driver.spawn(io);
+            self.executor.spawn(io);
         }
         Ok(())
     }
@@ -132,7 +129,7 @@ impl Flusher<'_> {
     pub(super) async fn try_flush(self) -> Result<(), StorageError> {
         self.enqueue()?;
         self.wait_until(|machine| machine.commit_failure().is_some() || !machine.has_flush()).await;
-        self.driver.lock().machine.commit_failure().cloned().map_or(Ok(()), |error| Err(after_activation(error)))
+        self.pipeline.lock().machine.commit_failure().cloned().map_or(Ok(()), |error| Err(after_activation(error)))
     }
 
     /// Stores the unsaved state, however many attempts that takes. An invalid one stays while a turn may repair it.
@@ -147,7 +144,7 @@ impl Flusher<'_> {
     /// Waits for the last commits of a closed activation, unless it can leave them to a successor.
     pub(super) async fn flush_or_park(self) {
         let stored = async {
-            self.driver.settled().await;
+            self.pipeline.settled().await;
             self.flush().await;
         };
         tokio::select! {
@@ -159,10 +156,10 @@ impl Flusher<'_> {
 
     /// Returns only if it has parked the flush.
     async fn park_if_stuck(self) {
-        let departure = &self.driver.cluster.original_node().departure;
+        let departure = &self.backend.node().departure;
         loop {
             let is_overdue = departure.has_ended(Activity::Flushes);
-            let is_stuck = self.driver.lock().machine.should_park(self.driver.storage.monitor().had_outage());
+            let is_stuck = self.pipeline.lock().machine.should_park(self.backend.storage.monitor().had_outage());
             if (is_stuck || is_overdue) && self.host().is_some_and(|host| host.has_successor()) && self.park() {
                 return;
             }
@@ -179,10 +176,10 @@ impl Flusher<'_> {
     pub(super) fn park(self) -> bool {
         let Some(host) = self.enqueue().ok().and_then(|()| self.host()) else { return false };
         let limit = host.max_flush_len();
-        let mut inner = self.driver.lock();
+        let mut inner = self.pipeline.lock();
         let Some(flush) = inner.machine.flush_to_park().filter(|it| it.encoded_len() <= limit) else { return false };
         let unanswered: Vec<_> = inner.machine.callers().map(CommitWaiter::take_reply).collect();
-        self.driver.submit(inner, Input::WriteBehind(write_behind::Input::Parked));
+        self.executor.submit(inner, Input::WriteBehind(write_behind::Input::Parked));
         // Their outcome is unknown.
         drop(unanswered);
         host.pack_flush(flush.encode_to_vec().into());
@@ -193,64 +190,47 @@ impl Flusher<'_> {
         lock(&self.state.host).upgrade()
     }
 
-    /// Called under the driver's lock after each input, with the times of the oldest unsaved change.
+    /// Called under the pipeline's lock after each input, with the times of the oldest unsaved change.
     pub(super) fn observe(self, before: Option<u64>, after: Option<u64>) {
         if before != after {
-            self.driver.cluster.original_node().telemetry.metrics.unsaved_state_age.replace(before, after);
+            self.backend.node().telemetry.metrics.unsaved_state_age.replace(before, after);
         }
         self.state.progress.notify_waiters();
     }
 
-    pub(super) fn perform(self, effect: Effect) {
-        match effect {
-            Effect::SetTimer(delay) => {
-                self.driver.submit_after(delay, || Input::WriteBehind(write_behind::Input::Timer))
-            }
-            Effect::Encode => {
-                let driver = Arc::clone(self.driver);
-                self.driver.cluster.original_node().runtime.spawn(async move {
-                    if let Some(flusher) = driver.flusher() {
-                        flusher.flush_when_admitted().await;
-                    }
-                });
-            }
-        }
-    }
-
     /// The snapshot is taken after the wait, so the flush includes the changes that were made meanwhile.
-    async fn flush_when_admitted(self) {
-        let admission = self.driver.admission();
-        let work = Work::background(&self.driver.grain.kind, Work::FLUSH);
+    pub(super) async fn encode_when_admitted(self) -> Option<(Io, Option<AdmissionPermit>)> {
+        let admission = self.backend.admission();
+        let work = Work::background(&self.backend.grain.kind, Work::FLUSH);
         let permit = tokio::select! {
             biased;
             permit = admission.acquire(work, 0) => permit,
             () = self.wait_until(|machine| !machine.may_delay_flush()) => Some(admission.force_acquire(work)),
         };
         // If an earlier commit is failing, the machine asks again afterwards.
-        if let Ok(Some(io)) = self.encode() {
-            Arc::clone(self.driver).run(io, permit).await;
-        }
+        Some((self.encode().ok()??, permit))
     }
 
     /// Like [`enqueue`](Self::enqueue), but leaves the I/O to the caller.
     fn encode(self) -> Result<Option<Io>, StorageError> {
-        let Self { driver, state } = self;
-        let host = lock(&state.host);
-        let Some(snapshot) = driver.lock().machine.begin_flush().map_err(after_activation)? else { return Ok(None) };
+        let host = lock(&self.state.host);
+        let Some(snapshot) = self.pipeline.lock().machine.begin_flush().map_err(after_activation)? else {
+            return Ok(None);
+        };
         let Some(activation) = host.upgrade() else {
-            driver.recovery().end();
+            self.executor.submit(self.pipeline.lock(), Input::Recovery(recovery::Input::Advance(Stage::Ended)));
             return Ok(None);
         };
         let encoded = write_behind::Input::Encoded(activation.encode(&snapshot));
         let mut io = None;
-        driver.handle(driver.lock(), Input::WriteBehind(encoded), &mut io);
+        self.executor.handle(self.pipeline.lock(), Input::WriteBehind(encoded), &mut io);
         Ok(io)
     }
 
     async fn wait_until(self, is_done: fn(&Machine) -> bool) {
         loop {
             let progress = self.state.progress.notified();
-            if is_done(&self.driver.lock().machine) {
+            if is_done(&self.pipeline.lock().machine) {
                 return;
             }
             progress.await;
@@ -258,13 +238,13 @@ impl Flusher<'_> {
     }
 
     fn submit(self, input: write_behind::Input<StorageError>) {
-        self.driver.submit(self.driver.lock(), Input::WriteBehind(input));
+        self.executor.submit(self.pipeline.lock(), Input::WriteBehind(input));
     }
 }
 
-pub(super) fn report(driver: &Driver, event: Event<StorageError>) {
-    let node = driver.cluster.original_node();
-    let identity = &driver.grain;
+pub(super) fn report(backend: &GrainBackend, event: Event<StorageError>) {
+    let node = backend.node();
+    let identity = &backend.grain;
     match event {
         Event::Invalid(error) => node.telemetry.unhandled(ErrorSource::Flush, identity, "", &error),
         Event::Lost(Some(error)) => node.telemetry.report_loss(Loss::UnsavedState, identity, &after_activation(error)),

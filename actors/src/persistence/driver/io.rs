@@ -16,19 +16,11 @@ use gristmill_storage::internal::Caller as StorageCaller;
 use gristmill_storage::{Commit, Sql, StorageError};
 use tokio::time::{Instant, sleep};
 
-use super::turns::outcome_of_error;
-use super::{Driver, Input, WaiterKind};
-use crate::call::GrainError;
-use crate::call::outcome::Outcome;
+use super::{Driver, Executor as _, Input, WaiterKind};
 use crate::call::storage_error::changed_nothing;
 use crate::node::{AdmissionPermit, Work};
 use crate::persistence::wakes::wake_receiver;
 use crate::runtime::tasks::spawn_boxed_on;
-use crate::telemetry::warn_throttled;
-
-/// How long the result of a commit waits for the membership lease, and how often it checks.
-const LEASE_TIMEOUT: Duration = Duration::from_secs(3);
-const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How long a commit without a deadline waits in an outage, as in the backends, and the backoff between its attempts.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -49,24 +41,20 @@ pub(super) enum Io {
 }
 
 impl Driver {
-    pub(super) fn spawn(self: &Arc<Self>, io: Io) {
-        self.cluster.original_node().runtime.spawn(Arc::clone(self).run(io, None));
-    }
-
-    /// Like [`spawn`](Self::spawn), but a commit first waits for a permit that replaces the suspended one.
+    /// Like [`spawn`](super::Executor::spawn), but a commit first waits for a permit that replaces the suspended one.
     #[cold]
     pub(super) fn commit_when_admitted(self: &Arc<Self>, io: Io, suspended: AdmissionPermit) {
         if !matches!(io, Io::Prepare) {
             return self.spawn(io);
         }
         let this = Arc::clone(self);
-        spawn_boxed_on(&self.cluster.original_node().runtime, async move {
+        spawn_boxed_on(&self.backend.node().runtime, async move {
             let permit = tokio::select! {
                 biased;
                 permit = suspended.acquire_again() => permit,
-                () = this.cluster.original_node().departure.end_of(Activity::Commits) => None,
-                () = this.expedited() => None,
-                () = this.outage_blocks_memory() => None,
+                () = this.backend.node().departure.end_of(Activity::Commits) => None,
+                () = this.pipeline.expedited() => None,
+                () = this.recovery().outage_blocks_memory() => None,
                 () = sleep(MAX_COMMIT_DELAY) => None,
             };
             this.run(io, permit).await;
@@ -76,10 +64,10 @@ impl Driver {
     /// The timer does not keep the driver alive.
     pub(super) fn submit_after(self: &Arc<Self>, delay: u64, input: fn() -> Input) {
         let this = Arc::downgrade(self);
-        self.cluster.original_node().runtime.spawn(async move {
+        self.backend.node().runtime.spawn(async move {
             sleep(Duration::from_millis(delay)).await;
             if let Some(this) = this.upgrade() {
-                this.submit(this.lock(), input());
+                this.submit(this.pipeline.lock(), input());
             }
         });
     }
@@ -100,10 +88,14 @@ impl Driver {
                 }
                 let has_read_schedule = matches!(input, Input::Scanned(Scan::Schedule, _));
                 next = None;
-                self.handle(self.lock(), input, &mut next);
+                self.handle(self.pipeline.lock(), input, &mut next);
                 // This commit forwards scheduled calls to other grains. While it is slow, further scans wait.
                 if has_read_schedule && matches!(next, Some(Io::Prepare)) {
-                    permit = Some(self.admission().force_acquire(Work::background(&self.grain.kind, Work::SCHEDULE)));
+                    permit = Some(
+                        self.backend
+                            .admission()
+                            .force_acquire(Work::background(&self.backend.grain.kind, Work::SCHEDULE)),
+                    );
                 }
             }
         })
@@ -115,7 +107,7 @@ impl Driver {
     async fn perform(self: &Arc<Self>, io: &mut Io) -> Option<Input> {
         match io {
             Io::Wake(grain, due) => {
-                Box::pin(wake_receiver(&self.cluster, take(grain), take(due))).await;
+                Box::pin(wake_receiver(&self.backend.cluster, take(grain), take(due))).await;
                 None
             }
             Io::Prepare => Some(Input::Prepare),
@@ -124,14 +116,14 @@ impl Driver {
                 Some(Input::Timer)
             }
             Io::Commit(write) => Some(Input::Committed(self.commit_as_member(write).await)),
-            Io::CommitWithLease(write) => Some(Input::Committed(Box::pin(self.recovery().commit(write)).await)),
-            Io::Fence(write) => Some(Input::Recovery(match Box::pin(self.recovery().commit(write)).await {
+            Io::CommitWithLease(write) => Some(Input::Committed(Box::pin(self.commit_with_lease(write)).await)),
+            Io::Fence(write) => Some(Input::Recovery(match Box::pin(self.commit_with_lease(write)).await {
                 Ok(_) => recovery::Input::Fenced,
                 Err(_) => recovery::Input::FenceFailed,
             })),
             &mut Io::Scan(Scan::Commit, ref ranges, limit) if self.is_movable => {
                 let attempt = |caller| async move {
-                    self.storage.on_behalf_of(caller).first_rows_of_each(ranges.clone(), limit).await
+                    self.backend.storage.on_behalf_of(caller).first_rows_of_each(ranges.clone(), limit).await
                 };
                 let rows = Box::pin(self.retry_until_drain(attempt)).await;
                 Some(Input::Scanned(Scan::Commit, rows.map_err(changed_nothing)))
@@ -146,12 +138,13 @@ impl Driver {
 
     async fn scan(&self, purpose: Scan, ranges: Vec<Range<Bytes>>, limit: usize) -> Result<Rows, StorageError> {
         if matches!(purpose, Scan::Commit | Scan::Receipt) {
-            return self.storage.on_behalf_of(self.caller_of_commit()).first_rows_of_each(ranges, limit).await;
+            return self.backend.storage.on_behalf_of(self.caller_of_commit()).first_rows_of_each(ranges, limit).await;
         }
         let activity = if purpose == Scan::Schedule { Work::SCHEDULE } else { Work::INBOX };
-        let permit = self.admission().acquire(Work::background(&self.grain.kind, activity).read(), 0).await;
+        let permit =
+            self.backend.admission().acquire(Work::background(&self.backend.grain.kind, activity).read(), 0).await;
         let caller = StorageCaller { is_last_attempt: true, ..StorageCaller::default() };
-        let rows = self.storage.on_behalf_of(caller).first_rows_of_each(ranges, limit).await;
+        let rows = self.backend.storage.on_behalf_of(caller).first_rows_of_each(ranges, limit).await;
         if let Some(permit) = permit {
             permit.finish(rows.is_ok());
         }
@@ -162,43 +155,62 @@ impl Driver {
         let resolves_commit = matches!(purpose, Load::Resolve | Load::Conflict | Load::Doubt);
         // Any other load is retried, so it does not wait for the end of an outage.
         let caller = if resolves_commit { self.caller_of_commit() } else { StorageCaller::default() };
-        let record = self.storage.on_behalf_of(caller).load(&self.grain).await.map_err(changed_nothing)?;
+        let record =
+            self.backend.storage.on_behalf_of(caller).load(&self.backend.grain).await.map_err(changed_nothing)?;
         let version = record.map(|record| record.version);
         if resolves_commit {
-            self.confirm_membership().await.map_err(changed_nothing)?;
+            self.backend.confirm_membership().await.map_err(changed_nothing)?;
         }
         Ok(version)
     }
 
+    /// Retries or fences a commit of a struct grain, unless its activation ends first.
+    async fn commit_with_lease(&self, write: &mut Write<Sql>) -> Result<Vec<Appended>, CommitError<StorageError>> {
+        let stale = || Err(CommitError::NotStored(StorageError::StaleWriter));
+        tokio::select! {
+            biased;
+            () = self.readers.ended() => return stale(),
+            () = self.backend.cluster.lease().held() => {}
+        }
+        // A commit that waits for a connection could otherwise create the record after a successor has deleted it.
+        let committed = tokio::select! {
+            biased;
+            committed = self.commit_as_member(write) => committed,
+            () = self.readers.ended() => Err(CommitError::Unknown(StorageError::StaleWriter)),
+        };
+        match committed {
+            // The turns that fail with the error of a flush have stored nothing.
+            Err(CommitError::Unknown(error)) => Err(CommitError::Unknown(changed_nothing(error))),
+            result => result,
+        }
+    }
+
     /// Leaves `write` empty. The outcome is unknown if this member withdraws or loses its lease in the meantime.
-    pub(super) async fn commit_as_member(
-        &self,
-        write: &mut Write<Sql>,
-    ) -> Result<Vec<Appended>, CommitError<StorageError>> {
+    async fn commit_as_member(&self, write: &mut Write<Sql>) -> Result<Vec<Appended>, CommitError<StorageError>> {
         let committed = {
             // Pinned, so that this future holds only one copy of it.
             let commit = pin!(self.commit(write));
-            self.cluster.original_node().departure.during(Activity::Commits, commit).await
+            self.backend.node().departure.during(Activity::Commits, commit).await
         };
         let withdrawn = || CommitError::Unknown(StorageError::Failed("this member has withdrawn".into()));
         let appended = committed.ok_or_else(withdrawn)??;
-        self.confirm_membership().await.map_err(CommitError::Unknown)?;
+        self.backend.confirm_membership().await.map_err(CommitError::Unknown)?;
         Ok(appended)
     }
 
     async fn commit(&self, write: &mut Write<Sql>) -> Result<Vec<Appended>, CommitError<StorageError>> {
-        self.record_size_after(write.state.as_ref());
-        let is_save = self.lock().machine.is_saving();
+        self.backend.record_size_after(write.state.as_ref());
+        let is_save = self.pipeline.lock().machine.is_saving();
         if is_save || self.is_movable || !write.statements.is_empty() {
             return Box::pin(self.commit_borrowed(take_commit(write), is_save)).await;
         }
-        let stored = self.storage.commit_owned(self.caller_of_commit(), || take_commit(write)).await;
-        stored.map_err(|error| self.commit_error(error, &[]))
+        let stored = self.backend.storage.commit_owned(self.caller_of_commit(), || take_commit(write)).await;
+        stored.map_err(|error| self.backend.commit_error(error, &[]))
     }
 
     /// Stores a save, or a commit that is needed again after an error.
     async fn commit_borrowed(&self, commit: Commit, is_save: bool) -> Result<Vec<Appended>, CommitError<StorageError>> {
-        let storage = self.storage.on_behalf_of(self.caller_of_commit());
+        let storage = self.backend.storage.on_behalf_of(self.caller_of_commit());
         // A backend without transactions supports only `replace`.
         let stored = match commit.state.as_ref().filter(|_| is_save && commit.rows.is_empty()) {
             Some(StateChange { grain, old, new: NewState::Record(new) }) => {
@@ -209,12 +221,13 @@ impl Driver {
             }
             _ if self.is_movable => {
                 let commit = &commit;
-                let attempt = |caller| async move { self.storage.on_behalf_of(caller).commit_and_locate(commit).await };
+                let attempt =
+                    |caller| async move { self.backend.storage.on_behalf_of(caller).commit_and_locate(commit).await };
                 Box::pin(self.retry_until_drain(attempt)).await
             }
             _ => storage.commit_and_locate(&commit).await,
         };
-        stored.map_err(|error| self.commit_error(error, &commit.sql))
+        stored.map_err(|error| self.backend.commit_error(error, &commit.sql))
     }
 
     /// Waits for the end of an outage in short attempts. One long attempt could outlast the grace period of a move, and
@@ -224,9 +237,9 @@ impl Driver {
         F: Future<Output = Result<T, StorageError>>,
     {
         let caller = self.caller_of_commit();
-        let waits = caller.is_last_attempt && caller.deadline.is_none() && !self.lock().is_arriving;
+        let waits = caller.is_last_attempt && caller.deadline.is_none() && !self.memory.is_arriving();
         let began = Instant::now();
-        let may_retry = || waits && began.elapsed() < OUTAGE_TIMEOUT && self.lock().machine.is_serving();
+        let may_retry = || waits && began.elapsed() < OUTAGE_TIMEOUT && self.pipeline.lock().machine.is_serving();
         loop {
             let result = attempt(StorageCaller { is_last_attempt: false, ..caller.clone() }).await;
             if !matches!(result, Err(StorageError::Unavailable(_))) || !may_retry() {
@@ -239,52 +252,9 @@ impl Driver {
         }
     }
 
-    /// Classifies the error of a commit with these statements.
-    pub(super) fn commit_error(&self, error: StorageError, sql: &[Sql]) -> CommitError<StorageError> {
-        match error {
-            StorageError::StaleWriter => CommitError::Conflict(error),
-            StorageError::Constraint { .. } | StorageError::Statement(_) if !sql.is_empty() => {
-                let refusal = GrainError::from(error.clone());
-                self.report_failed_statement(&refusal, sql);
-                CommitError::Statement(error, outcome_of_error(&refusal))
-            }
-            StorageError::Unavailable(_)
-            | StorageError::NotSaved(_)
-            | StorageError::NoTurns
-            | StorageError::NoAtomicCalls
-            | StorageError::NoStorage => CommitError::NotStored(error),
-            _ => CommitError::Unknown(error),
-        }
-    }
-
-    fn report_failed_statement(&self, error: &GrainError, sql: &[Sql]) {
-        let node = self.cluster.original_node();
-        if !error.is_final() {
-            let statements: Vec<_> = sql.iter().take(10).map(Sql::text).collect();
-            warn_throttled!(node, identity = %self.grain, %error, ?statements, "a turn failed to commit");
-        }
-        node.telemetry.failure(&self.grain, "", Outcome::of(error), error);
-    }
-
-    /// Fails unless this member still holds its lease, or soon regains it. Otherwise the commit may have been applied
-    /// after the grain's next owner loaded the state, which would answer without a write that was acknowledged here.
-    pub(super) async fn confirm_membership(&self) -> Result<(), StorageError> {
-        let node = self.cluster.original_node();
-        let began = Instant::now();
-        let mut now = began;
-        while node.lease.may_be_evicted(now) {
-            if node.departure.fenced().is_some() || now - began >= LEASE_TIMEOUT {
-                return Err(StorageError::Failed("this member may have been evicted during the commit".into()));
-            }
-            sleep(LEASE_POLL_INTERVAL).await;
-            now = Instant::now();
-        }
-        Ok(())
-    }
-
     /// A commit may take until the latest deadline of its callers.
     fn caller_of_commit(&self) -> StorageCaller {
-        let inner = self.lock();
+        let inner = self.pipeline.lock();
         if inner.machine.retries_commit() || inner.machine.is_in_doubt() {
             return StorageCaller::default();
         }
@@ -294,8 +264,8 @@ impl Driver {
 
         // Changes that need no backend are queued behind it. The caller of a memory grain decides for how long.
         let has_one_way = || callers().any(|caller| matches!(caller.kind, WaiterKind::OneWay(_)));
-        if inner.machine.serves_from_memory() && !(self.is_memory_grain && has_one_way()) {
-            let deadline = end.filter(|_| self.is_memory_grain);
+        if inner.machine.serves_from_memory() && !(self.is_memory_grain() && has_one_way()) {
+            let deadline = end.filter(|_| self.is_memory_grain());
             return StorageCaller { deadline, ..StorageCaller::default() };
         }
 

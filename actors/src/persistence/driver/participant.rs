@@ -7,7 +7,7 @@ mod wait;
 use std::mem::take;
 use std::sync::{Arc, Weak};
 
-use gristmill_core::transaction::atomic::{Answer, Mode, Part, PassBack, Returned, Stage};
+use gristmill_core::transaction::atomic::{Answer, Part, PassBack, Returned, Stage};
 use gristmill_core::transaction::recovery::Durability;
 use gristmill_core::transaction::{AtomicKeys, Outcome, Verdict};
 use gristmill_messages::Payload;
@@ -19,16 +19,26 @@ pub(crate) use self::next::PartCaller;
 use self::next::{InDoubt, Next};
 use super::actions::Actions;
 use super::io::Io;
-use super::turns::{key_too_long, outcome_of_error};
-use super::{Caller, CommitWaiter, Driver, Input, KeyedStep, PreparedPart, WaiterKind, result_of_call};
+use super::permit::TurnPermit;
+use super::pipeline::Pipeline;
+use super::readers::Readers;
+use super::turns::{begin_keyed, key_too_long};
+use super::waiter::{PreparedPart, result_of_call};
+use super::{Caller, CommitWaiter, Executor, Input, KeyedStep, WaiterKind};
 use crate::call::atomic::{AtomicCall, Probe, STORED_REPLY, Visit, cancelled, is_refusal, nothing_saved, refused_by};
 use crate::call::awaited::GrainMethod;
-use crate::call::storage_error::{after_activation, outage, read_error};
+use crate::call::storage_error::{after_activation, read_error};
 use crate::call::{ATOMIC, Answered, Envelope, ErrorCode, GrainError, Reply, ReplyTo, Unanswered};
+use crate::persistence::backend::{GrainBackend, outcome_of_error};
 
-/// A driver's methods for atomic calls.
+/// Takes a part through the pipeline of its grain, and passes the call on.
 #[derive(Clone, Copy)]
-pub(crate) struct Participant<'a>(&'a Arc<Driver>);
+pub(crate) struct Participant<'a> {
+    pub(super) pipeline: &'a Pipeline,
+    pub(super) executor: &'a dyn Executor,
+    pub(super) backend: &'a GrainBackend,
+    pub(super) readers: &'a Readers,
+}
 
 /// What a grain knows about the idempotency key of a call.
 pub(crate) enum KeyCheck {
@@ -42,16 +52,10 @@ pub(crate) enum KeyCheck {
 /// Fences the part if the task of the cell is stopped while it waits for the answer.
 struct FenceGuard<'a>(Option<Participant<'a>>);
 
-impl Driver {
-    pub(crate) const fn participant<'a>(self: &'a Arc<Self>) -> Participant<'a> {
-        Participant(self)
-    }
-}
-
 impl Participant<'_> {
     /// Fails unless the grain is a stored struct grain.
     pub(crate) fn check_kind(self, call: &AtomicCall) -> Result<(), GrainError> {
-        let problem = match self.0.lock().machine.durability() {
+        let problem = match self.pipeline.lock().machine.durability() {
             Some(Durability::Stored) => return Ok(()),
             Some(Durability::Memory) => "its grain is not stored: remove `memory` from it, or send it a durable call",
             Some(Durability::Local) => "its kind is local: call it after the atomic call",
@@ -60,38 +64,27 @@ impl Participant<'_> {
         Err(GrainError::not_atomic(&self.method(call), &problem))
     }
 
-    /// Makes one attempt to store the changes that were written behind.
-    pub(crate) async fn flush(self) -> Result<(), StorageError> {
-        let Some(flusher) = self.0.flusher() else { return Ok(()) };
-        self.0.recovery().check_backend()?;
-        tokio::select! {
-            biased;
-            flushed = flusher.try_flush() => flushed,
-            () = self.0.outage_blocks_memory() => Err(after_activation(outage())),
-        }
-    }
-
     /// See [`Machine::may_begin_part`](super::Machine::may_begin_part).
     pub(crate) fn may_begin(self) -> bool {
-        self.0.lock().machine.may_begin_part()
+        self.pipeline.lock().machine.may_begin_part()
     }
 
     /// `None` if the call has no idempotency key.
     pub(crate) fn keys(self, call: &AtomicCall) -> Result<Option<AtomicKeys>, GrainError> {
-        let keys = || AtomicKeys::new(&self.0.grain, &call.method, &call.key, &call.digest, call.owns_key);
+        let keys = || AtomicKeys::new(&self.backend.grain, &call.method, &call.key, &call.digest, call.owns_key);
         call.has_key().then(|| keys().ok_or_else(|| key_too_long(&call.key))).transpose()
     }
 
     /// See [`Machine::needs_lookup_of_both`](super::Machine::needs_lookup_of_both).
     pub(crate) fn needs_lookup(self, keys: &AtomicKeys) -> bool {
-        self.0.lock().machine.needs_lookup_of_both(keys)
+        self.pipeline.lock().machine.needs_lookup_of_both(keys)
     }
 
     /// Begins the turn of a part that stores the key, unless that has an answer.
     pub(crate) async fn check_key(self, call: &AtomicCall, keys: &AtomicKeys) -> Result<KeyCheck, GrainError> {
-        let key = self.0.lock().machine.choose_key(keys, call.part());
+        let key = self.pipeline.lock().machine.choose_key(keys, call.part());
         let (caller, answer) = oneshot::channel();
-        match self.0.begin_keyed(&key, &mut ReplyTo::local(caller), None) {
+        match begin_keyed(self.pipeline, self.executor, &key, &mut ReplyTo::local(caller), None) {
             KeyedStep::Runs => return Ok(KeyCheck::New),
             KeyedStep::NeedsLookup => return Ok(KeyCheck::NeedsLookup),
             KeyedStep::Duplicate => {}
@@ -109,9 +102,9 @@ impl Participant<'_> {
 
     /// Makes the turn of the part the running one.
     pub(crate) fn begin(self, mut visit: Visit, keys: Option<&AtomicKeys>) {
-        visit.call.checks_absence &= self.0.storage.locks_missing_records();
+        visit.call.checks_absence &= self.backend.storage.locks_missing_records();
         let call = &visit.call;
-        let mut inner = self.0.lock();
+        let mut inner = self.pipeline.lock();
         let turn = inner.turn.get_or_insert_default();
         turn.id = keys.map(|keys| u128::from_be_bytes(keys.turn_id));
         turn.transaction.set_job_depth(call.job_depth);
@@ -121,36 +114,32 @@ impl Participant<'_> {
 
     /// `None` if the running turn is no part.
     pub(crate) fn take_visit(self) -> Option<Box<Visit>> {
-        self.0.turn(|turn| turn.visit.take())?
+        self.pipeline.turn(|turn| turn.visit.take())?
     }
 
-    /// Checks what the method has done, and loads what its write needs. After an error, the turn ends as usual.
-    pub(crate) async fn prepare(
+    /// Checks what the method has done.
+    pub(super) async fn check_turn(
         self,
         visit: &mut Visit,
         message: &Envelope,
         answer: Result<Reply, GrainError>,
     ) -> Result<Reply, GrainError> {
-        let problem = self.0.turn(|turn| turn.problem.take()).flatten();
+        let problem = self.pipeline.turn(|turn| turn.problem.take()).flatten();
         let checked = match self.check_method(&visit.call, message, problem.map_or(answer, Err)) {
             Err(error) if !error.is_denial() => self.continue_if_answered(visit, error).await,
             checked => checked,
         };
         if checked.as_ref().is_err_and(|error| !is_refusal(error)) {
-            self.0.turn(|turn| turn.transaction.set_part(Part { stores_refusal: false, ..visit.call.part() }));
+            self.pipeline.turn(|turn| turn.transaction.set_part(Part { stores_refusal: false, ..visit.call.part() }));
         }
-        let result = checked?;
-        if visit.call.mode() == Mode::Commit {
-            self.0.prepare_exclusive().await.map_err(failed_read)?;
-        }
-        Ok(result)
+        checked
     }
 
     /// Returns the error of a method, unless a later grain has an answer to the key.
     async fn continue_if_answered(self, visit: &mut Visit, error: GrainError) -> Result<Reply, GrainError> {
         let answer = self.later_answer(&visit.call).await?.ok_or(error)?;
         visit.found(answer);
-        self.0.turn(|turn| turn.transaction.set_part(visit.call.part()));
+        self.pipeline.turn(|turn| turn.transaction.set_part(visit.call.part()));
         Reply::empty()
     }
 
@@ -160,7 +149,8 @@ impl Participant<'_> {
         if keys.is_empty() {
             return Ok(None);
         }
-        let rows = self.0.storage.first_rows_of_each(AtomicKeys::answer_rows(&keys), 1).await.map_err(failed_read)?;
+        let rows =
+            self.backend.storage.first_rows_of_each(AtomicKeys::answer_rows(&keys), 1).await.map_err(failed_read)?;
         let Some(verdict) = AtomicKeys::find_answer(&keys, &rows) else { return Ok(None) };
         let is_reused = matches!(verdict, Verdict::KeyReused);
         let answer = result_of_call(Reply::empty(), verdict);
@@ -169,7 +159,7 @@ impl Participant<'_> {
 
     /// Looks for a part that was undone, and whose answer waits for a check of the version.
     pub(crate) fn probe_undone(self, probe: Probe) -> Stage {
-        let mut inner = self.0.lock();
+        let mut inner = self.pipeline.lock();
         let Some(waiter) = inner.machine.callers().find(|waiter| waiter.hop == probe.hop) else {
             return Stage::Waiting;
         };
@@ -193,7 +183,7 @@ impl Participant<'_> {
         }
         match answer {
             Ok(result) => {
-                let checked = self.0.turn(|turn| turn.transaction.check_part()).unwrap_or(Ok(()));
+                let checked = self.pipeline.turn(|turn| turn.transaction.check_part()).unwrap_or(Ok(()));
                 checked.map(|()| result).map_err(|problem| GrainError::not_atomic(&self.method(call), &problem))
             }
             Err(error) if error.is_denial() || error.is_unknown_call() => Err(error),
@@ -216,8 +206,8 @@ impl Participant<'_> {
         caller: &dyn PartCaller,
     ) {
         let mut guard = FenceGuard(Some(self));
-        let held = self.0.lock().permit.take();
-        let permit = self.0.permit_for_commit(held, None);
+        let held = self.pipeline.lock().permit.take();
+        let permit = TurnPermit::for_commit(self.backend, held, None);
         let (prepared, publications) = self.end_turn();
         let write = match prepared.await.unwrap_or_else(|_| Err(aborted(StorageError::StaleWriter))) {
             Ok(write) => write,
@@ -230,7 +220,7 @@ impl Participant<'_> {
 
         let mode = call.mode();
         call.results.push(result.data());
-        let answer = Next::new(self.0, mode, message, caller).pass_on(call, write).await;
+        let answer = Next::new(self.backend, self.pipeline, mode, message, caller).pass_on(call, write).await;
         permit.finish(matches!(answer, Ok(Ok(_))));
         let answer = match answer {
             Ok(answer) => answer,
@@ -259,16 +249,16 @@ impl Participant<'_> {
         let actions = publications.filter(|_| matches!(input, Answer::Succeeded) && answer.is_ok());
         // The machine answers a stored part at once, so only an undone one can be cancelled there.
         let waiter = CommitWaiter { actions, hop, ..CommitWaiter::new(deadline, WaiterKind::Call(reply, answer)) };
-        self.0.submit(self.0.lock(), Input::Answered(waiter, input));
+        self.executor.submit(self.pipeline.lock(), Input::Answered(waiter, input));
     }
 
     /// Hands the turn to the machine. Also returns the publications that the reply has to wait for.
     fn end_turn(self) -> (oneshot::Receiver<PreparedPart>, Option<Box<Actions>>) {
         let (waiting, prepared) = oneshot::channel();
-        let mut inner = self.0.lock();
+        let mut inner = self.pipeline.lock();
         let mut turn = inner.turn.take().unwrap_or_default();
         if turn.stops {
-            self.0.stop_after(&mut turn, true);
+            turn.stop_grain(self.backend, true);
         }
         let publications = turn.actions.as_mut().and_then(|actions| actions.take_publications());
         let caller = CommitWaiter { actions: turn.actions, ..CommitWaiter::new(None, WaiterKind::Part(Some(waiting))) };
@@ -277,14 +267,14 @@ impl Participant<'_> {
         inner.read = Weak::new();
 
         let mut io = None;
-        self.0.handle(inner, Input::TurnEnded(caller, outcome, Some(turn.transaction)), &mut io);
+        self.executor.handle(inner, Input::TurnEnded(caller, outcome, Some(turn.transaction)), &mut io);
         match io {
             // No other turn can share the commit.
-            Some(Io::Prepare) => drop(self.0.submit(self.0.lock(), Input::Prepare)),
-            Some(io) => self.0.spawn(io),
+            Some(Io::Prepare) => drop(self.executor.submit(self.pipeline.lock(), Input::Prepare)),
+            Some(io) => self.executor.spawn(io),
             None => {}
         }
-        self.0.turn_ended(false);
+        self.readers.turn_ended(false);
         (prepared, publications)
     }
 
@@ -310,39 +300,41 @@ impl Participant<'_> {
             return;
         }
         // The grain need not wait for that answer, since its own part is stored.
-        let driver = Arc::clone(self.0);
-        self.0.cluster.original_node().runtime.spawn(async move {
+        let node = Arc::clone(self.backend.node());
+        let activation = self.backend.activation;
+        self.backend.node().runtime.spawn(async move {
             let answer = if_stored.await;
-            driver.answer_after_publications(*publications.unwrap_or_default(), reply, deadline, answer);
+            publications.unwrap_or_default().answer_after_publications(&node, activation, reply, deadline, answer);
         });
     }
 
     /// The waiter has no deadline, so that it gets the outcome of the fence.
     fn answer_unknown(self, reply: ReplyTo, cause: String) {
         let caller = CommitWaiter::new(None, WaiterKind::Call(reply, Reply::empty()));
-        self.0.submit(self.0.lock(), Input::Answered(caller, Answer::Unknown(StorageError::Failed(cause))));
+        self.executor
+            .submit(self.pipeline.lock(), Input::Answered(caller, Answer::Unknown(StorageError::Failed(cause))));
     }
 
     /// Fails if the grain's next activation may have loaded its state before the commit.
     async fn confirm_activation(self) -> Result<(), GrainError> {
-        let holds_lease = self.0.confirm_membership().await.is_ok();
-        if holds_lease && !self.0.is_discarded() && self.0.end_of_reads().is_none() {
+        let holds_lease = self.backend.confirm_membership().await.is_ok();
+        if holds_lease && !self.readers.is_discarded() && self.readers.failure().is_none() {
             return Ok(());
         }
-        let problem = format!("the activation of {} may have been replaced during the commit", self.0.grain);
+        let problem = format!("the activation of {} may have been replaced during the commit", self.backend.grain);
         Err(GrainError::new(ErrorCode::Unknown, problem))
     }
 
     /// Names the grain at which another call has used the key.
     fn reused_key(self, call: &AtomicCall, error: GrainError) -> GrainError {
         let later = call.later_parts.iter().find(|part| part.owns_key && !call.owns_key);
-        let owner = later.map_or(&*self.0.grain, |part| &part.grain);
+        let owner = later.map_or(&*self.backend.grain, |part| &part.grain);
         let message = format!("{}. An atomic call's key belongs to its first argument, here {owner}", error.message);
         GrainError { message, ..error }
     }
 
     fn method(self, call: &AtomicCall) -> GrainMethod {
-        GrainMethod { grain: Arc::clone(&self.0.grain), method: SmolStr::new(&call.method) }
+        GrainMethod { grain: Arc::clone(&self.backend.grain), method: SmolStr::new(&call.method) }
     }
 }
 
@@ -350,9 +342,9 @@ impl Drop for FenceGuard<'_> {
     fn drop(&mut self) {
         if let Some(participant) = take(&mut self.0) {
             // A closed machine forwards no part, so one that has not left yet stays here.
-            participant.0.close();
+            participant.executor.submit(participant.pipeline.lock(), Input::Close);
             participant.answer_unknown(ReplyTo::default(), "the activation was stopped".into());
-            participant.0.cluster.deactivate_closed(participant.0.activation);
+            participant.backend.deactivate();
         }
     }
 }
@@ -383,7 +375,7 @@ fn unconfirmed(error: &GrainError) -> GrainError {
     GrainError::new(ErrorCode::Unknown, format!("{remedy}; in this duplicate, {}", error.message))
 }
 
-fn failed_read(error: StorageError) -> GrainError {
+pub(super) fn failed_read(error: StorageError) -> GrainError {
     aborted(after_activation(read_error(error)))
 }
 

@@ -16,9 +16,9 @@ use smol_str::SmolStr;
 use tokio::time::timeout;
 
 use super::Driver;
-use super::startup::Startup;
+use super::open_turn::OpenTurn;
+use super::pipeline::Startup;
 use super::subscriptions::SubscriptionCache;
-use super::turns::OpenTurn;
 use crate::call::metadata::Values;
 use crate::call::reserved::{DEFER, EARLY, PASSED, UNSUBSCRIBED};
 use crate::call::{Envelope, GrainError, Origin, Reply, ReplyTo};
@@ -32,28 +32,28 @@ const READ_TIMEOUT: Duration = Duration::from_millis(50);
 
 impl Driver {
     pub(crate) fn subscriptions(&self) -> Arc<SubscriptionCache> {
-        Arc::clone(self.lock().subscriptions.get_or_insert_default())
+        Arc::clone(self.pipeline.lock().subscriptions.get_or_insert_default())
     }
 
     /// Makes the next message of a topic read the subscription again.
     #[cfg(feature = "serde")]
     pub(crate) fn forget_subscription(&self, topic: &ClusterIdentity) {
-        if let Some(cache) = &self.lock().subscriptions {
+        if let Some(cache) = &self.pipeline.lock().subscriptions {
             cache.forget(&topic.identity);
         }
     }
 
     pub(super) async fn await_announcements(&self) {
-        let announcements = self.turn(|turn| turn.actions.as_mut().map(|it| take(&mut it.announcements)));
+        let announcements = self.pipeline.turn(|turn| turn.actions.as_mut().map(|it| take(&mut it.announcements)));
         let announcements = announcements.flatten().unwrap_or_default();
         drop(timeout(ANNOUNCEMENT_TIMEOUT, join_all(announcements)).await);
     }
 
     /// The number of the last message of a topic that the grain has handled. `None` if it is not subscribed.
     pub(crate) async fn position_in(self: &Arc<Self>, topic: &ClusterIdentity) -> Result<Option<u64>, StorageError> {
-        let keys = SubscriberKeys::new(&self.grain, topic);
+        let keys = SubscriberKeys::new(&self.backend.grain, topic);
         // Only the first message of a group commit needs a read.
-        let pending = keys.pending_position(self.lock().machine.pending_rows());
+        let pending = keys.pending_position(self.pipeline.lock().machine.pending_rows());
         if pending.is_some() {
             return Ok(pending);
         }
@@ -78,13 +78,13 @@ impl Driver {
         let highest = self
             .subscriptions()
             .highest(&topic.identity)
-            .filter(|_| !self.recovery().is_in_progress() && !self.storage.monitor().is_down());
+            .filter(|_| !self.recovery().is_in_progress() && !self.backend.storage.monitor().is_down());
         let position = match highest.filter(|highest| published.is_new_after(*highest, wall_clock())) {
             Some(upper_bound) => Some(upper_bound),
             None => self.position_in(topic).await?,
         };
-        let activated = self.lock().machine.activated().unwrap_or_else(wall_clock);
-        let suspect_until = activated.min(self.cluster.original_node().last_departure());
+        let activated = self.pipeline.lock().machine.activated().unwrap_or_else(wall_clock);
+        let suspect_until = activated.min(self.backend.node().last_departure());
         Ok(SubscriberState { position, deferred, suspect_until })
     }
 
@@ -94,17 +94,17 @@ impl Driver {
         let Some(update) = cache.begin_read(&topic.identity) else { return };
         let this = Arc::clone(self);
         let topic = topic.clone();
-        let read = self.cluster.original_node().runtime.spawn(async move {
-            this.settled().await;
-            let keys = SubscriberKeys::new(&this.grain, &topic);
-            let rows = this.storage.first_rows(keys.range(), SubscriberKeys::ROWS).await;
+        let read = self.backend.node().runtime.spawn(async move {
+            this.pipeline.settled().await;
+            let keys = SubscriberKeys::new(&this.backend.grain, &topic);
+            let rows = this.backend.storage.first_rows(keys.range(), SubscriberKeys::ROWS).await;
             cache.finish(&topic.identity, update, rows.ok().map(|rows| keys.position_in(&rows).is_some()));
         });
         drop(timeout(READ_TIMEOUT, read).await);
     }
 
     async fn deferred_number(&self, topic: &ClusterIdentity) -> Result<Option<u64>, StorageError> {
-        let rows = self.storage.first_rows(keys::only(deferred_key(&self.grain, topic)), 1).await?;
+        let rows = self.backend.storage.first_rows(keys::only(deferred_key(&self.backend.grain, topic)), 1).await?;
         Ok(Entry::all(rows).find_map(|entry| DeferredMessage::of(&entry.call)).map(|message| message.number))
     }
 
@@ -118,18 +118,18 @@ impl Driver {
         if let Some(position) = state.position {
             cache.raise_highest(&published.topic.identity, position.max(published.entry.number));
         }
-        let mut inner = self.lock();
+        let mut inner = self.pipeline.lock();
         let trace = published.entry.trace.as_str().into();
         let is_postponed = inner.startup == Startup::Postponed;
         let turn = inner.turn.get_or_insert_default();
-        if let Some(refused) = published.refused_turn(&self.grain) {
+        if let Some(refused) = published.refused_turn(&self.backend.grain) {
             turn.transaction.refusals = cache.take_refusals(refused);
         }
         let admission = match published.live {
             // The read of the subscription may end at any moment, and no handler can run before the hook.
             Some(_) if is_postponed && !cache.is_unsubscribed(&published.topic.identity) => Ok(Admission::Early),
-            Some(_) => Ok(cache.admit(published, &self.grain)),
-            None => published.admit(&self.grain, state, wall_clock(), &mut turn.transaction),
+            Some(_) => Ok(cache.admit(published, &self.backend.grain)),
+            None => published.admit(&self.backend.grain, state, wall_clock(), &mut turn.transaction),
         };
         let call = match admission.map_err(|limit| Err(GrainError::internal(limit)))? {
             Admission::Run(call) => call,
@@ -149,11 +149,12 @@ impl Driver {
     ) -> Result<Option<Envelope>, GrainError> {
         // Its turn moves the position, even if the handler refuses.
         self.subscriptions().forget_highest(&message.topic.identity);
-        let mut inner = self.lock();
+        let mut inner = self.pipeline.lock();
         let call = inner.machine.running_call().cloned().unwrap_or_default();
         let turn = inner.turn.get_or_insert_default();
         turn.is_interrupted = position.is_err();
-        let is_next = message.admit(&self.grain, position?, &mut turn.transaction).map_err(GrainError::internal)?;
+        let is_next =
+            message.admit(&self.backend.grain, position?, &mut turn.transaction).map_err(GrainError::internal)?;
         Ok(is_next.then(|| handler_envelope(message.handler_call(call), message.trace.as_str().into(), turn)))
     }
 }

@@ -5,18 +5,10 @@ use gristmill_core::transaction::RefusalLog;
 use super::Driver;
 use crate::call::RefusedKey;
 
-#[cfg(feature = "serde")]
-impl super::OpenTurn {
-    /// Whether the turn has done anything but change the state.
-    pub(crate) fn has_effects(&self) -> bool {
-        !self.transaction.is_empty() || self.actions.is_some()
-    }
-}
-
 impl Driver {
     /// Called before a turn ends with an error, of which `is_cause` tells whether a refusal may have led to it.
     pub(crate) fn note_refusals(&self, log: &RefusalLog<RefusedKey>, is_cause: impl Fn(&RefusedKey) -> bool) {
-        let mut inner = self.lock();
+        let mut inner = self.pipeline.lock();
         let Some(turn) = &mut inner.turn else { return };
         let Some(id) = turn.id else { return };
 

@@ -1,31 +1,23 @@
 //! The methods that only struct grains use. Their state is a [`Snapshot`] that the machine holds.
 
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard, OnceLock, Weak};
+use std::sync::{Arc, MutexGuard, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use gristmill_core::request::Failure;
 use gristmill_core::transaction::recovery::Durability;
-use gristmill_core::transaction::{NewData, Snapshot, StoredCall};
+use gristmill_core::transaction::{NewData, Snapshot};
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::{Commit, GrainStorage, Order, Record, RowChange, Sql, SqlRow, StorageError, StorageFuture};
-use tokio::sync::{Notify, SetOnce};
+use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep};
 
-use super::{CommitWaiter, Driver, DriverState, Input, ReadVerdict, StructGrain, WaiterKind};
-use crate::call::json;
+use super::flusher::{FlushHost, FlusherState};
+use super::pipeline::PipelineState;
+use super::readers::{Readers, Watched};
+use super::waiter::ReadVerdict;
+use super::{CommitWaiter, Driver, Executor as _, Input, WaiterKind};
 use crate::node::store::Store;
-use crate::runtime::clock::wall_clock;
-
-/// What a task watches for changes. It determines which turns wake the task.
-#[derive(Clone, Copy)]
-pub(crate) enum Watched {
-    /// The job table, which any turn may change.
-    Jobs,
-    /// The grain's state. A turn that [keeps the state](super::OpenTurn::keeps_state) does not wake the task.
-    State,
-}
+use crate::runtime::clock::{milliseconds, wall_clock};
 
 /// The backend of a memory grain on a member that has none. Every operation fails.
 #[derive(Debug)]
@@ -39,68 +31,34 @@ impl Driver {
 
     /// Lets the driver serve reads, recover from failed commits, and compare the messages of keyed calls as JSON.
     pub(crate) fn for_struct_grain(self, durability: Durability, has_last_turn: bool) -> Self {
-        let struct_grain = StructGrain {
-            canonical: json::canonical,
-            has_last_turn,
-            ended: SetOnce::new(),
-            changed: Notify::new(),
-            state_changed: Notify::new(),
-            job_hooks: OnceLock::new(),
-        };
-        self.lock().machine.enable_recovery(durability);
-        Self { struct_grain: Some(Box::new(struct_grain)), is_memory_grain: durability == Durability::Memory, ..self }
+        self.pipeline.lock().machine.enable_recovery(durability);
+        Self { readers: Readers::of_struct_grain(), durability: Some(durability), has_last_turn, ..self }
+    }
+
+    /// Lets the write-behind methods of the kind skip their commit.
+    pub(crate) fn enable_write_behind(&self, host: Weak<dyn FlushHost>, delay: Duration) {
+        self.flusher.get_or_init(|| Box::new(FlusherState::new(host)));
+        self.pipeline.lock().machine.enable_write_behind(milliseconds(delay));
     }
 
     /// Keeps the state of a memory grain exact until its end.
     pub(crate) fn movable(self) -> Self {
-        self.lock().machine.make_movable();
+        self.pipeline.lock().machine.make_movable();
         Self { is_movable: true, ..self }
     }
 
     /// Looks for a late commit if a stream or a job watches the state, since no call may come that would.
     pub(crate) fn check_if_watched(self: &Arc<Self>) {
-        if self.is_watched.load(Ordering::Relaxed) {
-            self.submit(self.lock(), Input::Watched);
+        if self.readers.is_watched() {
+            self.submit(self.pipeline.lock(), Input::Watched);
         }
-    }
-
-    /// Whether the running turn has a durable effect or an idempotency key, or handles a durable call.
-    pub(crate) fn turn_commits(&self) -> bool {
-        let inner = self.lock();
-        inner.machine.turn_commits(inner.turn.as_deref().map(|turn| &*turn.transaction))
-    }
-
-    /// Lets no further read begin.
-    pub(crate) fn discard(&self) {
-        self.is_discarded.store(true, Ordering::SeqCst);
-    }
-
-    /// Call it after checking the lease: an activation that may be stale is discarded before the lease is renewed.
-    #[inline]
-    pub(crate) fn is_discarded(&self) -> bool {
-        self.is_discarded.load(Ordering::SeqCst)
-    }
-
-    /// Whether the activation cannot recover from a failed commit, is stale, or has deleted its grain.
-    pub(crate) fn is_broken(&self) -> bool {
-        self.lock().machine.is_broken()
-    }
-
-    /// Inspects the durable call of the running turn. `None` if the turn has another cause.
-    pub(crate) fn running_call<T>(&self, inspect: impl FnOnce(&StoredCall) -> T) -> Option<T> {
-        self.lock().machine.running_call().map(inspect)
-    }
-
-    /// The state after the last successful turn, which may not be stored yet.
-    pub(crate) fn latest_snapshot(&self) -> Option<Snapshot> {
-        self.lock().machine.snapshot().cloned()
     }
 
     /// Like [`await_snapshot`](Self::await_snapshot), and then waits until the member holds its lease.
     pub(crate) async fn readable_snapshot(self: &Arc<Self>) -> Option<Snapshot> {
         let snapshot = self.await_snapshot().await?;
-        self.cluster.lease().held().await;
-        (!self.is_discarded()).then_some(snapshot)
+        self.backend.cluster.lease().held().await;
+        (!self.readers.is_discarded()).then_some(snapshot)
     }
 
     /// Waits for a [readable](Self::readable_snapshot) snapshot that is not known. `is_known` runs under the lock.
@@ -109,16 +67,11 @@ impl Driver {
         watched: Watched,
         is_known: impl Fn(&Snapshot) -> bool,
     ) -> Option<Snapshot> {
-        let struct_grain = self.struct_grain.as_ref()?;
-        // The lock orders this before the end of any turn that the check below misses.
-        self.is_watched.store(true, Ordering::Relaxed);
+        let signal = self.readers.watch(watched)?;
         loop {
-            let changed = match watched {
-                Watched::Jobs => struct_grain.changed.notified(),
-                Watched::State => struct_grain.state_changed.notified(),
-            };
+            let changed = signal.notified();
             let must_wait = {
-                let machine = &self.lock().machine;
+                let machine = &self.pipeline.lock().machine;
                 !machine.is_broken() && machine.snapshot().is_some_and(&is_known)
             };
             if must_wait {
@@ -134,39 +87,27 @@ impl Driver {
         }
     }
 
-    /// The failure of the remaining reads, once the activation has ended.
-    pub(crate) fn end_of_reads(&self) -> Option<&Failure> {
-        self.struct_grain.as_ref()?.ended.get()
-    }
-
-    /// Waits for the [end of the reads](Self::end_of_reads).
-    pub(crate) async fn reads_ended(&self) {
-        if let Some(struct_grain) = &self.struct_grain {
-            struct_grain.ended.wait().await;
-        }
-    }
-
     /// Sets the state that the grain has loaded.
     pub(crate) fn set_snapshot(&self, loaded: Snapshot) {
-        let mut inner = self.lock();
+        let mut inner = self.pipeline.lock();
         inner.machine.set_snapshot(loaded);
         inner.has_state = true;
-        self.update_mirrors(&inner);
+        self.pipeline.update_mirrors(&inner);
     }
 
     /// Begins the transactional turn of a change, and returns the state from which it starts.
     ///
-    /// A change that cannot use its turn starts from the [latest snapshot](Self::latest_snapshot) instead. Its turn
+    /// A change that cannot use its turn starts from the [latest snapshot](super::Pipeline::latest_snapshot) instead. Its turn
     /// begins in [`end_change`](Self::end_change), if there is something to save.
     pub(crate) fn begin_change(&self) -> Option<Snapshot> {
-        let mut inner = self.lock();
+        let mut inner = self.pipeline.lock();
         inner.turn.get_or_insert_default();
         inner.machine.snapshot().cloned()
     }
 
     /// Like [`begin_change`](Self::begin_change), for a turn that [keeps the state](super::OpenTurn::keeps_state).
     pub(crate) fn begin_job_turn(&self) -> Option<Snapshot> {
-        let mut inner = self.lock();
+        let mut inner = self.pipeline.lock();
         inner.turn.get_or_insert_default().keeps_state = true;
         inner.machine.snapshot().cloned()
     }
@@ -174,8 +115,8 @@ impl Driver {
     /// Records the state of a change that has succeeded, and its new record with the changes of its index entries.
     /// Returns `true` if the turn needs a commit.
     pub(crate) fn end_change(&self, next: Snapshot, save: Option<(NewData, Vec<(Bytes, RowChange)>)>) -> bool {
-        let mut inner = self.lock();
-        inner.holds_memory = true;
+        let mut inner = self.pipeline.lock();
+        self.memory.hold();
         if inner.turn.is_none() && save.is_none() {
             inner.machine.set_snapshot(next);
             inner.read = Weak::new();
@@ -192,10 +133,10 @@ impl Driver {
     /// Returns the state for a read, unless it has to wait or the reads have ended.
     pub(crate) fn stored_snapshot(&self, now: Instant) -> Option<Snapshot> {
         // A turn that was running when they ended may have left another snapshot.
-        if self.has_ended_reads.load(Ordering::Acquire) {
+        if self.readers.has_ended() {
             return None;
         }
-        let DriverState { machine, clock, .. } = &mut *self.lock();
+        let PipelineState { machine, clock, .. } = &mut *self.pipeline.lock();
         machine.stored_snapshot(|| clock.read(now)).cloned()
     }
 
@@ -203,7 +144,7 @@ impl Driver {
     pub(crate) async fn await_snapshot(self: &Arc<Self>) -> Option<Snapshot> {
         loop {
             let verdict = {
-                let inner = self.lock();
+                let inner = self.pipeline.lock();
                 if let Some(snapshot) = inner.machine.stored_snapshot(wall_clock) {
                     return Some(snapshot.clone());
                 }
@@ -219,7 +160,7 @@ impl Driver {
     }
 
     /// Returns the verdict that other reads already wait for, or asks the machine for a new one.
-    fn shared_verdict(self: &Arc<Self>, mut inner: MutexGuard<'_, DriverState>) -> Arc<ReadVerdict> {
+    fn shared_verdict(self: &Arc<Self>, mut inner: MutexGuard<'_, PipelineState>) -> Arc<ReadVerdict> {
         if let Some(verdict) = inner.read.upgrade()
             && !verdict.initialized()
         {
@@ -229,7 +170,7 @@ impl Driver {
         inner.read = Arc::downgrade(&verdict);
         let waiter = CommitWaiter::new(None, WaiterKind::Read(Arc::clone(&verdict)));
         self.submit(inner, Input::Read(waiter));
-        self.expedite_commits();
+        self.pipeline.expedite_commits();
         verdict
     }
 }

@@ -4,7 +4,6 @@
 //! Hooks that ran then could undo its end, so they wait for a message that leads to a method.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use gristmill_core::topic::log::{Published, SubscriberState};
 use gristmill_core::transaction::keys::{self, Table};
@@ -12,35 +11,23 @@ use gristmill_core::transaction::subscription::DeferredMessage;
 use gristmill_core::transaction::{Due, Entry};
 
 use super::Driver;
+use super::pipeline::Startup;
 use crate::call::reserved::{DEFERRED, JOB, PERMITTED, START};
 use crate::call::{ATOMIC, Envelope, KEYED, TICKET, WAKE};
 use crate::runtime::clock::wall_clock;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-#[cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only struct grains postpone their hooks"))]
-pub(super) enum Startup {
-    Undecided,
-    Postponed,
-    /// The hooks cannot be postponed any more.
-    Required,
-}
-
 impl Driver {
-    pub(crate) fn is_start_postponed(&self) -> bool {
-        self.may_delay_turn.load(Ordering::Acquire) && self.lock().startup == Startup::Postponed
-    }
-
     /// Whether the postponed hooks must run before a message. `None` for a wake that is to be ignored, because this is
     /// not known yet. The sweeper repeats it. For a message of a topic, see [`is_awaited`](Self::is_awaited).
     pub(crate) async fn needs_hooks(self: &Arc<Self>, message: &Envelope) -> Option<bool> {
         if let Some(job) = message.origin.metadata.calling_job()
-            && self.job_hooks().is_some_and(|jobs| !jobs.admits_call(job))
+            && self.readers.job_hooks().is_some_and(|jobs| !jobs.admits_call(job))
         {
             return Some(false);
         }
         Some(match &*message.message {
             KEYED | ATOMIC | START => true,
-            JOB => self.lock().machine.has_record(),
+            JOB => self.pipeline.lock().machine.has_record(),
             TICKET | PERMITTED => self.has_call_to_run().await,
             WAKE => self.has_due_call(message.data.decode().unwrap_or_default()).await?,
             _ => !message.is_reserved(),
@@ -57,7 +44,7 @@ impl Driver {
 
     /// A topic may defer a message after the subscription has ended.
     async fn has_call_to_run(self: &Arc<Self>) -> bool {
-        let next = self.lock().machine.next_call().map(DeferredMessage::of);
+        let next = self.pipeline.lock().machine.next_call().map(DeferredMessage::of);
         let Some(Some(message)) = next else { return next.is_some() };
         matches!(self.position_in(&message.topic).await, Ok(Some(position)) if position < message.number)
     }
@@ -70,19 +57,20 @@ impl Driver {
         // If the sweeper's clock is ahead, the hook would replace a call that is not due yet.
         let now = wall_clock();
         let due = wake.calls.iter().filter(|call| call.time <= now);
-        let ranges: Vec<_> = due.map(|call| keys::only(Table::Schedule.key(&self.grain, &[&call.id]))).collect();
+        let ranges: Vec<_> =
+            due.map(|call| keys::only(Table::Schedule.key(&self.backend.grain, &[&call.id]))).collect();
         if ranges.is_empty() {
             return None;
         }
-        let rows = self.storage.first_rows_of_each(ranges, 1).await.ok()?;
+        let rows = self.backend.storage.first_rows_of_each(ranges, 1).await.ok()?;
         Some(Entry::all(rows).any(|entry| entry.call.next <= now && entry.call.method != DEFERRED))
     }
 
     /// Ends the postponement. The caller has to run `on_activate` now.
     pub(crate) fn require_start(&self) {
-        let mut inner = self.lock();
+        let mut inner = self.pipeline.lock();
         inner.startup = Startup::Required;
-        self.update_mirrors(&inner);
+        self.pipeline.update_mirrors(&inner);
     }
 }
 
@@ -90,22 +78,22 @@ impl Driver {
 impl Driver {
     /// Returns `false` if a read is already waiting.
     pub(crate) fn postpone_start(&self) -> bool {
-        let mut inner = self.lock();
+        let mut inner = self.pipeline.lock();
         if inner.startup == Startup::Undecided {
             inner.startup = Startup::Postponed;
-            self.update_mirrors(&inner);
+            self.pipeline.update_mirrors(&inner);
         }
         inner.startup == Startup::Postponed
     }
 
     /// Makes the grain start without a call in its mailbox.
     pub(crate) fn request_start(&self) {
-        let mut inner = self.lock();
+        let mut inner = self.pipeline.lock();
         if inner.startup != Startup::Postponed {
             inner.startup = Startup::Required;
             return;
         }
         drop(inner);
-        self.enqueue_hint(Envelope::start());
+        self.backend.enqueue_hint(Envelope::start());
     }
 }

@@ -1,24 +1,21 @@
 //! The methods that a grain's cell calls before, during and after a turn.
 
 use std::mem::take;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use gristmill_core::transaction::{
-    IdempotencyKey, MAX_KEY_BYTES, NewData, Outcome, Rejection, Scan, StoredCall, StoredTrace, Transaction, keys,
-};
+use gristmill_core::transaction::{IdempotencyKey, MAX_KEY_BYTES, NewData, Scan, StoredCall, StoredTrace, keys};
 use gristmill_messages::{Payload, logging};
-use gristmill_storage::{Reminder, RowChange, Sql, StorageError};
+use gristmill_storage::{Reminder, RowChange, StorageError};
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::actions::{Actions, CommitStatus};
+use super::actions::CommitStatus;
+use super::open_turn::OpenTurn;
 use super::permit::TurnPermit;
-use super::{CommitWaiter, Driver, Input, Lookup, WaiterKind};
-#[cfg(feature = "serde")]
-use crate::call::atomic::Visit;
+use super::pipeline::{Pipeline, PipelineState};
+use super::{CommitWaiter, Driver, Executor, Input, Lookup, WaiterKind};
 use crate::call::metadata::Values;
 use crate::call::storage_error::read_error;
 use crate::call::trace::w3c;
@@ -26,36 +23,6 @@ use crate::call::{Envelope, ErrorCode, GrainError, KeyedCall, Origin, Reply, Rep
 use crate::node::index;
 use crate::persistence::index_status::scan_entries;
 use crate::runtime::clock::wall_clock;
-use crate::runtime::environment::random;
-use crate::telemetry::warn_throttled;
-
-/// A running transactional turn.
-#[derive(Default)]
-pub(crate) struct OpenTurn {
-    pub(crate) transaction: Box<Transaction<Sql>>,
-    /// The time for which its call was scheduled; 0 if it was not.
-    pub(crate) due: u64,
-    /// The trace context of the sender, if its durable call starts a trace.
-    pub(crate) trace_link: Option<Box<str>>,
-    /// The number of consecutive durable calls in the trace, including this one.
-    pub(crate) trace_depth: u32,
-    /// It changes only the jobs of a struct grain, so those who wait for a new state are not woken.
-    pub(crate) keeps_state: bool,
-    pub(super) id: Option<u128>,
-    key: Option<IdempotencyKey>,
-    /// An error that prevents the turn from committing.
-    pub(super) problem: Option<GrainError>,
-    /// A read has failed.
-    pub(super) is_interrupted: bool,
-    /// It has asked for the deactivation of its grain.
-    pub(super) stops: bool,
-    /// See [`Recovery::probe_backend`](super::recovery::Recovery::probe_backend).
-    pub(super) probes_backend: bool,
-    pub(super) actions: Option<Box<Actions>>,
-    /// Set for a part of an atomic call.
-    #[cfg(feature = "serde")]
-    pub(super) visit: Option<Box<Visit>>,
-}
 
 /// The caller of a turn.
 #[derive(Default)]
@@ -86,72 +53,13 @@ pub(crate) enum KeyedStep {
     NeedsLookup,
 }
 
-impl OpenTurn {
-    /// Makes the turn fail, whatever its method returns.
-    pub(crate) fn fail(&mut self, problem: GrainError) {
-        self.problem.get_or_insert(problem);
-    }
-
-    /// Runs `action` when the turn is confirmed, and never if it is undone. It runs under the driver's lock, so it must
-    /// be brief, and must use neither the driver nor the cell.
-    pub(crate) fn after_commit(&mut self, action: impl FnOnce() + Send + 'static) {
-        self.after_verdict(move |status| {
-            if status == CommitStatus::Confirmed {
-                action();
-            }
-        });
-    }
-
-    /// Like [`after_commit`](Self::after_commit), but it also runs if the outcome of the commit is unknown.
-    pub(crate) fn after_verdict(&mut self, action: impl FnOnce(CommitStatus) + Send + 'static) {
-        self.actions.get_or_insert_default().push(action);
-    }
-
-    /// Delays the commit until this task has told an at-most-once topic of a subscription.
-    #[cfg(feature = "serde")]
-    pub(crate) fn add_announcement(&mut self, task: tokio::task::JoinHandle<()>) {
-        self.actions.get_or_insert_default().announcements.push(task);
-    }
-
-    /// Delays the reply until the result is dropped, unless the change is written behind.
-    pub(crate) fn delay_reply(&mut self) -> oneshot::Sender<()> {
-        let (sender, receiver) = oneshot::channel();
-        self.actions.get_or_insert_default().publications.push(receiver);
-        sender
-    }
-
-    /// Whether it is a part of an atomic call.
-    #[cfg(feature = "serde")]
-    pub(crate) const fn is_part(&self) -> bool {
-        self.visit.is_some()
-    }
-
-    /// The turn's id, which is the same in each attempt of a durable call or a call with an idempotency key.
-    pub(crate) fn id(&mut self) -> u128 {
-        *self.id.get_or_insert_with(|| match &self.key {
-            Some(key) => u128::from_be_bytes(key.turn_id()),
-            None => random(),
-        })
-    }
-}
-
 impl Driver {
-    /// Begins a transactional turn, unless one is running.
-    pub(crate) fn begin_turn(&self) {
-        self.lock().turn.get_or_insert_default();
-    }
-
-    /// Changes the running transactional turn. Returns `None` if there is none.
-    pub(crate) fn turn<T>(&self, change: impl FnOnce(&mut OpenTurn) -> T) -> Option<T> {
-        self.lock().turn.as_deref_mut().map(change)
-    }
-
     /// Redeems a ticket from the mailbox: begins the turn of the next durable call, if there is one.
     pub(crate) async fn begin_durable(self: &Arc<Self>) -> Option<Envelope> {
-        let mut next = self.submit(self.lock(), Input::Ticket);
+        let mut next = self.submit(self.pipeline.lock(), Input::Ticket);
         while next.pauses {
-            self.settled().await;
-            next = self.submit(self.lock(), Input::Ticket);
+            self.pipeline.settled().await;
+            next = self.submit(self.pipeline.lock(), Input::Ticket);
         }
         Some(self.open_durable_turn(*next.durable?))
     }
@@ -175,7 +83,7 @@ impl Driver {
         };
         origin.metadata = Values::stored(call.metadata);
 
-        self.lock().turn = Some(Box::new(turn));
+        self.pipeline.lock().turn = Some(Box::new(turn));
         Envelope {
             message: SmolStr::new(&call.method),
             data: Payload::from(call.message),
@@ -186,9 +94,12 @@ impl Driver {
 
     /// Builds the idempotency key of a call.
     pub(crate) fn key_of(&self, call: &KeyedCall<'_>) -> Result<IdempotencyKey, GrainError> {
-        let canonical = self.struct_grain.as_ref().map(|struct_grain| (struct_grain.canonical)(call.message));
-        let message = canonical.as_deref().unwrap_or(call.message);
-        let key = IdempotencyKey::new(&self.grain, call.method, call.key, message);
+        let message = match self.durability {
+            #[cfg(feature = "serde")]
+            Some(_) => &crate::call::json::canonical(call.message),
+            _ => call.message,
+        };
+        let key = IdempotencyKey::new(&self.backend.grain, call.method, call.key, message);
         let key = key.ok_or_else(|| key_too_long(call.key))?;
         Ok(key.with_original(call.original_hashes))
     }
@@ -196,11 +107,11 @@ impl Driver {
     /// Looks up the stored replies for these keys.
     pub(crate) async fn look_up(self: &Arc<Self>, keys: Vec<IdempotencyKey>) -> Result<(), StorageError> {
         self.recovery().check_backend()?;
-        let Lookup { ranges, limit } = self.submit(self.lock(), Input::LookUp(keys)).lookup;
+        let Lookup { ranges, limit } = self.submit(self.pipeline.lock(), Input::LookUp(keys)).lookup;
         self.resize_key_filter();
-        let rows = self.storage.first_rows_of_each(ranges, limit).await.map_err(read_error);
+        let rows = self.backend.storage.first_rows_of_each(ranges, limit).await.map_err(read_error);
         let result = rows.as_ref().map(drop).map_err(Clone::clone);
-        self.submit(self.lock(), Input::Scanned(Scan::Answers, rows));
+        self.submit(self.pipeline.lock(), Input::Scanned(Scan::Answers, rows));
         result
     }
 
@@ -212,18 +123,28 @@ impl Driver {
         caller: &mut ReplyTo,
         deadline: Option<Instant>,
     ) -> KeyedStep {
-        let inner = self.lock();
-        if inner.machine.needs_lookup(key) {
-            return KeyedStep::NeedsLookup;
-        }
+        begin_keyed(&self.pipeline, self, key, caller, deadline)
+    }
 
-        let waiter = CommitWaiter::new(deadline, WaiterKind::Call(caller.take(), Reply::empty()));
-        let Some(runs) = self.submit(inner, Input::KeyedCall(key.clone(), waiter)).keyed else {
-            return KeyedStep::Duplicate;
-        };
-        *caller = runs;
-        self.lock().turn = Some(Box::new(OpenTurn { key: Some(key.clone()), ..OpenTurn::default() }));
-        KeyedStep::Runs
+    /// Lets the filter of idempotency keys grow, as long as the member has memory left for such filters.
+    fn resize_key_filter(&self) {
+        let PipelineState { machine, key_filter_memory: held, .. } = &mut *self.pipeline.lock();
+        machine.resize_key_filter(|bytes| {
+            held.take_if(|permit| permit.num_permits() > bytes);
+            let missing = bytes - held.as_ref().map_or(0, |permit| permit.num_permits());
+            if missing == 0 {
+                return true;
+            }
+            let available = Arc::clone(&self.backend.node().key_filter_memory);
+            let Ok(permit) = available.try_acquire_many_owned(missing.try_into().unwrap_or(u32::MAX)) else {
+                return false;
+            };
+            match held {
+                Some(held) => held.merge(permit),
+                None => *held = Some(permit),
+            }
+            true
+        });
     }
 
     /// Saves a state outside a transactional turn, after all finished turns have committed.
@@ -235,7 +156,7 @@ impl Driver {
         let (done, saved) = oneshot::channel();
         let kind = WaiterKind::Save { done, is_activating: !Running::has_activated() };
         let caller = CommitWaiter { permit: self.permit_for_save(), ..CommitWaiter::new(Running::deadline(), kind) };
-        self.submit(self.lock(), Input::Save(caller, state, entries));
+        self.submit(self.pipeline.lock(), Input::Save(caller, state, entries));
         let mut guard = SaveGuard(Some(self));
         let saved = saved.await.unwrap_or_else(|_| Err(StorageError::Failed("the node has stopped".into())));
         guard.0 = None;
@@ -246,20 +167,23 @@ impl Driver {
     /// before the next turn starts.
     pub(crate) fn is_exclusive(&self) -> bool {
         let announces = |turn: &OpenTurn| turn.actions.as_ref().is_some_and(|it| !it.announcements.is_empty());
-        self.turn(|turn| turn.transaction.is_exclusive() || turn.probes_backend || announces(turn)).unwrap_or(false)
+        self.pipeline
+            .turn(|turn| turn.transaction.is_exclusive() || turn.probes_backend || announces(turn))
+            .unwrap_or(false)
     }
 
     /// Loads what the commit of an exclusive turn needs. For a deletion, also removes and returns the reminders: they
     /// cannot be part of a commit, and a remaining one would reactivate the grain.
     pub(crate) async fn prepare_exclusive(self: &Arc<Self>) -> Result<Vec<Reminder>, StorageError> {
-        if self.turn(|turn| take(&mut turn.probes_backend)) == Some(true) {
-            self.record_failure(self.storage.load(&self.grain).await)?;
+        if self.pipeline.turn(|turn| take(&mut turn.probes_backend)) == Some(true) {
+            self.pipeline.record_failure(self.backend.storage.load(&self.backend.grain).await)?;
             if !self.is_exclusive() {
                 return Ok(Vec::new());
             }
         }
 
-        let deletes = self.turn(|turn| turn.transaction.is_deletion() && turn.problem.is_none()).unwrap_or(false);
+        let deletes =
+            self.pipeline.turn(|turn| turn.transaction.is_deletion() && turn.problem.is_none()).unwrap_or(false);
         if let Some(flusher) = self.flusher() {
             flusher.try_flush().await?;
         }
@@ -271,9 +195,10 @@ impl Driver {
         }
 
         // A backend without transactions fails here, before any reminder is removed.
-        self.record_failure(self.storage.first_rows(keys::collections(&self.grain), 1).await)?;
+        self.pipeline
+            .record_failure(self.backend.storage.first_rows(keys::collections(&self.backend.grain), 1).await)?;
         let entries = self.stored_index_entries().await?;
-        self.turn(|turn| turn.transaction.delete_grain(entries));
+        self.pipeline.turn(|turn| turn.transaction.delete_grain(entries));
         self.remove_reminders().await
     }
 
@@ -281,33 +206,41 @@ impl Driver {
     async fn stored_index_entries(self: &Arc<Self>) -> Result<Vec<Bytes>, StorageError> {
         let record = self.load().await?;
         // Any node deletes a grain that cannot activate, but only a host of its kind has the index functions.
-        if record.is_some() && !self.cluster.original_node().me.kinds.contains(&*self.grain.kind) {
-            return self.record_failure(Box::pin(scan_entries(&self.storage, &self.grain)).await);
+        if record.is_some() && !self.backend.node().me.kinds.contains(&*self.backend.grain.kind) {
+            return self
+                .pipeline
+                .record_failure(Box::pin(scan_entries(&self.backend.storage, &self.backend.grain)).await);
         }
 
         let indexes =
-            self.cluster.original_node().config.indexes.iter().filter(|index| index.id.kind == self.grain.kind);
-        let mut entries = index::entries(self.telemetry(), indexes.clone(), &self.grain.identity, record.as_ref());
-        entries.extend(index::entries_of_versions(self.telemetry(), indexes, &self.grain.identity, record.as_ref()));
+            self.backend.node().config.indexes.iter().filter(|index| index.id.kind == self.backend.grain.kind);
+        let name = &self.backend.grain.identity;
+        let mut entries = index::entries(self.telemetry(), indexes.clone(), name, record.as_ref());
+        entries.extend(index::entries_of_versions(self.telemetry(), indexes, name, record.as_ref()));
         Ok(entries.into_iter().collect())
     }
 
     async fn remove_reminders(&self) -> Result<Vec<Reminder>, StorageError> {
         let mut removed = Vec::new();
         loop {
-            let reminders = match self.storage.reminders(&self.grain).await {
+            let reminders = match self.backend.storage.reminders(&self.backend.grain).await {
                 Err(StorageError::NoReminders) => Vec::new(),
-                reminders => self.record_failure(reminders)?,
+                reminders => self.pipeline.record_failure(reminders)?,
             };
             if reminders.is_empty() {
                 return Ok(removed);
             }
             for reminder in reminders {
-                match self.storage.replace_reminder(&self.grain, &reminder.method, Some(reminder.version), None).await {
+                match self
+                    .backend
+                    .storage
+                    .replace_reminder(&self.backend.grain, &reminder.method, Some(reminder.version), None)
+                    .await
+                {
                     // A periodic reminder fired in the meantime.
                     Err(StorageError::StaleWriter) => {}
                     result => {
-                        self.record_failure(result)?;
+                        self.pipeline.record_failure(result)?;
                         removed.push(reminder);
                     }
                 }
@@ -315,17 +248,19 @@ impl Driver {
         }
     }
 
-    /// Restores the reminders after a rejected deletion. Call it once the driver has [settled](Self::settled).
+    /// Restores the reminders after a rejected deletion. Call it once the driver has [settled](Pipeline::settled).
     pub(crate) async fn restore_reminders(&self, reminders: Vec<Reminder>) {
         // After a failed commit, the grain may have been deleted anyway.
-        if self.lock().machine.is_broken() {
+        if self.pipeline.lock().machine.is_broken() {
             return;
         }
         for reminder in reminders {
             let method = reminder.method.clone();
-            if let Err(error) = self.storage.replace_reminder(&self.grain, &method, None, Some(reminder)).await {
+            if let Err(error) =
+                self.backend.storage.replace_reminder(&self.backend.grain, &method, None, Some(reminder)).await
+            {
                 logging::warn!(
-                    identity = %self.grain,
+                    identity = %self.backend.grain,
                     %method,
                     %error,
                     "failed to restore a reminder after a deletion was rolled back"
@@ -342,11 +277,11 @@ impl Driver {
         answer: Result<Reply, GrainError>,
         message: Option<&Envelope>,
     ) -> TurnEnd {
-        let mut inner = self.lock();
+        let mut inner = self.pipeline.lock();
         let mut turn = inner.turn.take();
         let keeps_state = turn.as_ref().is_some_and(|turn| turn.keeps_state);
         if let Some(turn) = turn.as_mut().filter(|turn| turn.stops) {
-            self.stop_after(turn, answer.is_ok());
+            turn.stop_grain(&self.backend, answer.is_ok());
         }
         let is_done = match &mut turn {
             None => inner.machine.end_plain_turn(wall_clock),
@@ -357,16 +292,22 @@ impl Driver {
         };
         if is_done {
             inner.permit = None;
-            self.serves_from_memory.store(inner.machine.serves_from_memory(), Ordering::Relaxed);
+            self.pipeline.update_mirrors(&inner);
             if let Some(actions) = turn.as_mut().and_then(|turn| turn.actions.take()) {
                 actions.run(CommitStatus::Confirmed);
                 drop(inner);
-                self.turn_ended(keeps_state);
-                self.answer_after_publications(*actions, reply, deadline, answer);
+                self.readers.turn_ended(keeps_state);
+                actions.answer_after_publications(
+                    self.backend.node(),
+                    self.backend.activation,
+                    reply,
+                    deadline,
+                    answer,
+                );
                 return TurnEnd::default();
             }
             drop(inner);
-            self.turn_ended(keeps_state);
+            self.readers.turn_ended(keeps_state);
             reply.answer(answer);
             return TurnEnd::default();
         }
@@ -378,19 +319,19 @@ impl Driver {
         // The cell has reported the error of a method.
         let reports_error = is_one_way && answer.is_ok();
         let answer = problem.map_or(answer, Err);
-        let outcome = self.outcome_of(&answer, is_interrupted);
+        let outcome = self.backend.outcome_of(&answer, is_interrupted);
         let has_failed = answer.is_err();
         let actions = actions.filter(|_| !has_failed);
 
         let commits = inner.machine.turn_commits(transaction.as_deref().filter(|_| !has_failed));
         let mut held = inner.permit.take();
         let delayed = self.take_if_delayed(&mut held).filter(|_| commits);
-        let permit = if commits { self.permit_for_commit(held, message) } else { TurnPermit::default() };
+        let permit = if commits { TurnPermit::for_commit(&self.backend, held, message) } else { TurnPermit::default() };
         if let Some(flusher) = self.flusher().filter(|_| commits) {
             drop(inner);
             // After an error, the machine fails the turn.
             drop(flusher.enqueue());
-            inner = self.lock();
+            inner = self.pipeline.lock();
         }
         inner.read = Weak::new();
         let kind = if reports_error { WaiterKind::OneWay(answer) } else { WaiterKind::Call(reply, answer) };
@@ -402,50 +343,14 @@ impl Driver {
             (Some(io), None) => self.spawn(io),
             (None, _) => {}
         }
-        self.turn_ended(keeps_state);
-        TurnEnd { is_pending: true, must_reload: has_failed && self.lock().must_reload }
-    }
-
-    /// Deactivates the grain, unless the storage backend makes this turn fail.
-    #[cold]
-    pub(super) fn stop_after(&self, turn: &mut OpenTurn, has_returned: bool) {
-        let cluster = self.cluster.clone();
-        let activation = self.activation;
-        if has_returned && turn.problem.is_none() {
-            turn.after_commit(move || cluster.deactivate(activation));
-        } else if !turn.is_interrupted {
-            cluster.deactivate(activation);
-        }
-    }
-
-    fn outcome_of(&self, answer: &Result<Reply, GrainError>, is_interrupted: bool) -> Outcome {
-        match answer {
-            Ok(Reply { message, data }) => Outcome::Returned { name: message.as_str().into(), data: data.clone() },
-            Err(error) if is_interrupted && !error.is_final() && error.code != ErrorCode::Panicked => {
-                let node = self.cluster.original_node();
-                warn_throttled!(node, identity = %self.grain, %error, "a turn failed because of the storage backend");
-                Outcome::Interrupted
-            }
-            Err(error) => outcome_of_error(error),
-        }
-    }
-
-    #[inline]
-    pub(super) fn turn_ended(&self, keeps_state: bool) {
-        if self.is_watched.load(Ordering::Relaxed)
-            && let Some(struct_grain) = &self.struct_grain
-        {
-            struct_grain.changed.notify_waiters();
-            if !keeps_state {
-                struct_grain.state_changed.notify_waiters();
-            }
-        }
+        self.readers.turn_ended(keeps_state);
+        TurnEnd { is_pending: true, must_reload: has_failed && self.pipeline.lock().must_reload }
     }
 
     /// Returns `true` if the grain must be recreated because it holds changes in memory that were rolled back. Call it
-    /// once the driver has [settled](Self::settled).
+    /// once the driver has [settled](Pipeline::settled).
     pub(crate) fn take_reload(&self) -> bool {
-        let mut inner = self.lock();
+        let mut inner = self.pipeline.lock();
         if !take(&mut inner.must_reload) {
             return false;
         }
@@ -454,18 +359,32 @@ impl Driver {
     }
 }
 
+/// See [`Driver::begin_keyed`].
+pub(super) fn begin_keyed(
+    pipeline: &Pipeline,
+    executor: &dyn Executor,
+    key: &IdempotencyKey,
+    caller: &mut ReplyTo,
+    deadline: Option<Instant>,
+) -> KeyedStep {
+    let inner = pipeline.lock();
+    if inner.machine.needs_lookup(key) {
+        return KeyedStep::NeedsLookup;
+    }
+
+    let waiter = CommitWaiter::new(deadline, WaiterKind::Call(caller.take(), Reply::empty()));
+    let Some(runs) = executor.submit(inner, Input::KeyedCall(key.clone(), waiter)).keyed else {
+        return KeyedStep::Duplicate;
+    };
+    *caller = runs;
+    pipeline.lock().turn = Some(Box::new(OpenTurn { key: Some(key.clone()), ..OpenTurn::default() }));
+    KeyedStep::Runs
+}
+
 #[cold]
 pub(super) fn key_too_long(key: &str) -> GrainError {
     let problem = format!("the idempotency key has {} bytes; the limit is about {MAX_KEY_BYTES}", key.len());
     GrainError::new(ErrorCode::InvalidArgument, problem)
-}
-
-pub(super) fn outcome_of_error(error: &GrainError) -> Outcome {
-    if !error.is_final() {
-        return Outcome::Failed(error.to_string());
-    }
-    let GrainError { code, message, details } = error.clone();
-    Outcome::Rejected(Rejection { code: code.as_str().into(), message, details })
 }
 
 /// Deactivates a grain whose save was dropped, because its memory may differ from what is stored.
@@ -475,7 +394,7 @@ impl Drop for SaveGuard<'_> {
     fn drop(&mut self) {
         if let Some(driver) = self.0 {
             driver.close();
-            driver.cluster.deactivate_closed(driver.activation);
+            driver.backend.deactivate();
         }
     }
 }

@@ -81,12 +81,12 @@ impl Changes {
             Box::pin(self.run_on_activate(hook, &*loaded, context)).await?;
         }
         if parcel.is_some() {
-            driver.recovery().end_arrival();
+            driver.memory.end_arrival();
         }
         // Reads and jobs wait for this. A struct grain is never reloaded, so it is the only attempt.
         drop(view.set(loaded));
         if let Some(host) = &self.jobs {
-            let snapshot = driver.latest_snapshot();
+            let snapshot = driver.pipeline.latest_snapshot();
             if let Some(jobs) = &Current::of(snapshot.as_ref())?.jobs {
                 host.changed(jobs);
             }
@@ -113,7 +113,9 @@ impl Changes {
             }
         };
         let is_own = |sent: &StoredCall| sent.sender.as_ref() == Some(context.identity());
-        method.check_caller(|| driver.running_call(is_own).unwrap_or(call.envelope().origin.metadata.is_own()))?;
+        method.check_caller(|| {
+            driver.pipeline.running_call(is_own).unwrap_or(call.envelope().origin.metadata.is_own())
+        })?;
         if let Some((jobs, caller)) = self.jobs.as_ref().zip(call.envelope().origin.metadata.calling_job()) {
             jobs.note_call(&caller.id);
         }
@@ -131,7 +133,7 @@ impl Changes {
 
         // While a change waits, its open turn lets a draining grain accept reads.
         let needs_turn = method.has_context || method.is_async || self.jobs.is_some();
-        *snapshot = if needs_turn { driver.begin_change() } else { driver.latest_snapshot() };
+        *snapshot = if needs_turn { driver.begin_change() } else { driver.pipeline.latest_snapshot() };
         let current = Current::of(snapshot.as_ref())?;
         if let Some(jobs) = &self.jobs
             && let Some(caller) = call.envelope().origin.metadata.calling_job()
@@ -170,7 +172,7 @@ impl Changes {
                 self.activation
                     .explain_reset("idleness resets this movable grain: to keep it, set Kind::idle_after(None)");
             }
-            self.activation.driver.recovery().release_memory();
+            self.activation.driver.memory.release();
         }
         Some(Box::pin(self.run_on_deactivate(hook?, reason)))
     }
@@ -221,7 +223,7 @@ impl Changes {
     #[cold]
     fn has_nothing_to_store(&self, is_write_behind: bool, current: &Current, state: &AnyState) -> bool {
         let driver = &self.activation.driver;
-        if driver.turn(|turn| !turn.transaction.is_empty()).unwrap_or(false) {
+        if driver.pipeline.turn(|turn| !turn.transaction.is_empty()).unwrap_or(false) {
             return false;
         }
         let unsaved = driver.flusher().filter(|flusher| flusher.has_unsaved_state());

@@ -24,7 +24,7 @@ use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::definition::{Method, Shape};
 use crate::grain::struct_grain::shared::erased::{AnyServices, Definition};
 use crate::grain::struct_grain::shared::state::Current;
-use crate::persistence::{Driver, Flusher};
+use crate::persistence::Driver;
 
 /// What a member needs to host a kind, apart from its services.
 #[derive(Clone, Copy)]
@@ -70,10 +70,10 @@ impl StructHandle {
         let activation = Arc::new(Activation::new(definition, context.for_turn(), driver, services));
         let jobs = definition.has_jobs().then(|| JobHost::new(Arc::clone(&activation), Arc::clone(&settings)));
         if let Some(jobs) = &jobs {
-            activation.driver.set_job_hooks(jobs);
+            activation.driver.readers.set_job_hooks(jobs);
         }
         if definition.has_write_behind {
-            Flusher::install(&activation.driver, Arc::downgrade(&activation) as _, settings.write_behind_delay);
+            activation.driver.enable_write_behind(Arc::downgrade(&activation) as _, settings.write_behind_delay);
         }
         let make = {
             let activation = Arc::clone(&activation);
@@ -148,7 +148,7 @@ impl StructHandle {
     fn give_up_unsaved_state(&self) {
         self.activation.abandon_move();
         let driver = &self.activation.driver;
-        if driver.saves_at_end() || driver.is_movable() || driver.recovery().has_part() {
+        if driver.saves_at_end() || driver.is_movable() || driver.pipeline.has_part() {
             driver.end_reads(Driver::stopping());
         }
     }
@@ -159,7 +159,7 @@ impl StructHandle {
         if let Some(flusher) = driver.flusher() {
             flusher.drain();
         }
-        if !driver.saves_at_end() || driver.is_movable() || driver.is_discarded() {
+        if !driver.saves_at_end() || driver.is_movable() || driver.readers.is_discarded() {
             driver.recovery().leave();
         }
     }
@@ -168,13 +168,13 @@ impl StructHandle {
         if self.jobs.is_none() {
             return false;
         }
-        let snapshot = self.activation.driver.latest_snapshot();
+        let snapshot = self.activation.driver.pipeline.latest_snapshot();
         Current::of(snapshot.as_ref()).is_ok_and(|current| current.jobs.as_ref().is_some_and(|it| it.is_busy()))
     }
 
     fn read(&self, envelope: Envelope, method: &'static Method, limit: usize) -> Result<(), Refused> {
         // The next activation waits for the running change, which may be slow or may itself wait for this read.
-        if self.cell.has_reached(Phase::Draining) && self.activation.driver.turn(|_| ()).is_none() {
+        if self.cell.has_reached(Phase::Draining) && self.activation.driver.pipeline.turn(|_| ()).is_none() {
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         }
         if !self.activation.view.initialized() {
@@ -218,7 +218,7 @@ impl ActivationHandle for StructHandle {
         let driver = &self.activation.driver;
         match (rule.unsaved, rule.memory) {
             (Unsaved::GivenUp, _) => self.give_up_unsaved_state(),
-            (Unsaved::Flushed, Memory::Lost(_)) => driver.discard(),
+            (Unsaved::Flushed, Memory::Lost(_)) => driver.readers.discard(),
             (Unsaved::Flushed, Memory::Moves | Memory::Dropped | Memory::Reset) => {}
         }
         if start == Start::Now {
@@ -228,7 +228,7 @@ impl ActivationHandle for StructHandle {
         let stops = rule.phase == Phase::Aborted && !self.cell.has_reached(Phase::Aborted);
         self.cell.end(cause, start);
         // A cold cell has no task that would end the reads.
-        if (stops || rule.unsaved == Unsaved::GivenUp) && !driver.recovery().has_last_commit() {
+        if (stops || rule.unsaved == Unsaved::GivenUp) && !driver.has_last_commit() {
             driver.end_reads(Driver::stopping());
         }
     }
@@ -242,9 +242,9 @@ impl ActivationHandle for StructHandle {
     }
 
     fn needs_reserve(&self) -> bool {
-        let has_part = self.activation.driver.recovery().has_part();
+        let has_part = self.activation.driver.pipeline.has_part();
         let needs_time = self.activation.definition.has_write_behind || self.activation.moves_memory() || has_part;
-        needs_time && !self.activation.driver.is_closed()
+        needs_time && !self.activation.driver.pipeline.is_closed()
     }
 
     fn sweep(&self, interval: Duration) -> bool {
@@ -274,7 +274,7 @@ impl ActivationHandle for StructHandle {
             Some(jobs) if jobs.is_reclaiming() => Reclaim::Storing,
             Some(jobs) if self.has_running_job() => {
                 // A wake-up would wait behind a turn, or activate the grain again.
-                let is_ending = self.cell.has_reached(Phase::Draining) || self.activation.driver.has_deleted();
+                let is_ending = self.cell.has_reached(Phase::Draining) || self.activation.driver.pipeline.has_deleted();
                 if is_ending || self.cell.status().is_busy { Reclaim::Refused } else { jobs.reclaim() }
             }
             _ => self.cell.reclaim(),

@@ -28,7 +28,7 @@ impl Activation {
 
     /// Called when the activation ends.
     pub(super) fn pack(&self) {
-        if !self.driver.is_memory_grain() || !self.context.is_moving() || self.driver.has_deleted() {
+        if !self.driver.is_memory_grain() || !self.context.is_moving() || self.driver.pipeline.has_deleted() {
             return;
         }
         let Some(codec) = self.definition.movable else {
@@ -38,7 +38,7 @@ impl Activation {
             return;
         };
         // From here on, a loss is that of a move.
-        if self.driver.recovery().take_memory()
+        if self.driver.memory.take()
             && let Err(cause) = contained(|| self.pack_with(codec))
         {
             let cause = self.context.report_unpackable(&cause);
@@ -48,7 +48,7 @@ impl Activation {
 
     /// Called when the member gives up the activation, which may be too late for [`pack`](Self::pack).
     pub(super) fn abandon_move(&self) {
-        if self.moves_memory() && self.view.initialized() && self.driver.recovery().take_memory() {
+        if self.moves_memory() && self.view.initialized() && self.driver.memory.take() {
             self.context.report_loss(
                 Loss::MovedState,
                 &"its member has stopped before the grain's last turn or commit had ended",
@@ -60,7 +60,7 @@ impl Activation {
     #[cold]
     pub(super) fn unpack(&self, parcel: &Parcel, scope: &Scope) {
         let Some(memory) = &parcel.memory else { return };
-        self.driver.recovery().begin_arrival();
+        self.driver.memory.begin_arrival();
         if let Err(cause) = self.restore_state(memory, scope) {
             self.context.drop_arrived_memory(&cause);
             return;
@@ -73,13 +73,13 @@ impl Activation {
     /// Tells the user how to keep a changed state that is being reset. That may be intended, so it is no warning.
     pub(super) fn explain_reset(&self, advice: &'static str) {
         let identity = self.context.identity();
-        if self.driver.recovery().holds_memory() && self.driver.telemetry().losses.admit((&identity.kind, advice)) {
+        if self.driver.memory.is_held() && self.driver.telemetry().losses.admit((&identity.kind, advice)) {
             logging::info!(%identity, "{advice}");
         }
     }
 
     fn pack_with(&self, codec: &dyn AnyCodec) -> Result<(), String> {
-        let snapshot = self.driver.recovery().exact_snapshot();
+        let snapshot = self.driver.pipeline.exact_snapshot();
         let current = Current::of(snapshot.as_ref()).map_err(|_| "its last commit has failed or is in doubt")?;
         let memory = codec.checked_json(&*current.state)?;
         let timers = self.context.moved_timers();
@@ -93,7 +93,7 @@ impl Activation {
     fn restore_state(&self, memory: &[u8], scope: &Scope) -> Result<(), String> {
         let codec = self.definition.movable.ok_or("its kind is not movable in this version of the program")?;
         let state = contained(|| decode(codec, memory, scope))?;
-        let default = self.driver.latest_snapshot();
+        let default = self.driver.pipeline.latest_snapshot();
         let default = Current::of(default.as_ref()).map_err(|error| error.message)?;
         self.driver.end_change(default.unsaved(state).into_snapshot(), None);
         Ok(())

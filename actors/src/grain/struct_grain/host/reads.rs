@@ -47,7 +47,7 @@ impl Activation {
         method: &'static Method,
         limit: usize,
     ) -> Result<(), Refused> {
-        if self.driver.is_closed() || self.driver.is_discarded() {
+        if self.driver.pipeline.is_closed() || self.driver.readers.is_discarded() {
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         }
         if self.reads_in_flight.fetch_add(1, Ordering::Relaxed) >= limit {
@@ -55,7 +55,7 @@ impl Activation {
             return Err((NotDeliveredReason::Overloaded, Box::new(envelope)));
         }
         self.was_read.store(true, Ordering::Relaxed);
-        self.driver.record_use();
+        self.driver.backend.record_use();
 
         let activation = Arc::clone(self);
         if method.is_async || method.shape == Shape::Stream {
@@ -74,7 +74,7 @@ impl Activation {
 
     /// Returns the reason why a read must not run any further.
     fn failure(&self, envelope: &Envelope, now: Instant) -> Option<Failure> {
-        match self.driver.end_of_reads() {
+        match self.driver.readers.failure() {
             Some(failure) => Some(failure.clone()),
             None if !is_abandoned(envelope, now) => None,
             None if envelope.reply.is_local() => Some(Failure::DeadlinePassed { sent: true }),
@@ -87,7 +87,7 @@ impl Activation {
     fn run_at_once(&self, method: &Method, envelope: &Envelope) -> Option<Answer> {
         let view = &**self.view.get()?;
         let now = Instant::now();
-        let may_begin = self.context.cluster.lease().holds(now, &mut None) && !self.driver.is_discarded();
+        let may_begin = self.context.cluster.lease().holds(now, &mut None) && !self.driver.readers.is_discarded();
         let snapshot = self.driver.stored_snapshot(now)?;
         if is_abandoned(envelope, now) {
             self.context.cluster.original_node().telemetry.statistics.dropped_calls.add(envelope.origin.deadline);
@@ -124,7 +124,7 @@ impl Activation {
         });
 
         let deadline = envelope.origin.deadline.map_or_else(Instant::now, |deadline| deadline.end);
-        let ended = pin!(self.driver.reads_ended());
+        let ended = pin!(self.driver.readers.ended());
         let gone = pin!(abandoned(deadline, || envelope.reply.is_cancelled()));
         let mut has_failure = select(ended, gone);
         poll_fn(|cx| {
@@ -148,10 +148,10 @@ impl Activation {
 
     /// Waits only if the SQL queries of this method fill its window. They have permits of their own.
     async fn admit_read(&self, envelope: &Envelope) -> Result<(), Failure> {
-        let admission = self.driver.admission();
-        let work = || self.driver.work_of(envelope).read();
+        let admission = self.driver.backend.admission();
+        let work = || self.driver.backend.work_of(envelope).read();
         if admission.limits(work) && Box::pin(admission.acquire(work(), 0)).await.is_none() {
-            return Err(self.driver.failure_of_shed_call());
+            return Err(self.driver.backend.failure_of_shed_call());
         }
         Ok(())
     }

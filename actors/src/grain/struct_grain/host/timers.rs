@@ -23,7 +23,10 @@ impl<G: GrainState> Turn<G> {
     #[doc(alias("interval", "tick", "timeout"))]
     pub fn start_timer<T, E>(&self, period: Duration, call: Request<T, E>) {
         if period.is_zero() {
-            self.scope.driver.turn(|turn| turn.fail(GrainError::internal("the period of a timer must not be zero")));
+            self.scope
+                .driver
+                .pipeline
+                .turn(|turn| turn.fail(GrainError::internal("the period of a timer must not be zero")));
             return;
         }
         self.command_timer(call, TimerCommand::Start { period });
@@ -37,7 +40,7 @@ impl<G: GrainState> Turn<G> {
 
     fn command_timer<T, E>(&self, call: Request<T, E>, command: TimerCommand) {
         let prepared = call.into_own(self.identity(), "a timer").map(|call| self.prepare_timer(call, command));
-        self.scope.driver.turn(|turn| match prepared {
+        self.scope.driver.pipeline.turn(|turn| match prepared {
             Ok(Some(pending)) => turn.after_commit(move || pending.apply()),
             Ok(None) => {}
             Err(problem) => turn.fail(problem),

@@ -274,7 +274,7 @@ impl Attempt<'_> {
             let jobs = Current::of(snapshot.as_ref()).ok().and_then(|current| current.jobs.as_deref());
             match jobs.filter(|jobs| jobs.get(&run.id).is_some()) {
                 // The deletion has to know which calls have begun.
-                Some(_) if self.scope.driver.is_deleting() => Box::pin(sleep(DELETION_INTERVAL)).await,
+                Some(_) if self.scope.driver.pipeline.is_deleting() => Box::pin(sleep(DELETION_INTERVAL)).await,
                 Some(jobs) if jobs.is_claimed(&run.id, run.me) => return busy,
                 Some(_) if run.request(JobRequest::Claim(()), None).await.is_some() => {}
                 _ => return self.halt(Some(busy), None).await,

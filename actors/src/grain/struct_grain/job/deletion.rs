@@ -48,16 +48,16 @@ impl JobHooks for JobHost {
         Box::pin(async move {
             let driver = &self.activation.driver;
             *lock(&self.deleting_job) = turn.caller.map(|caller| caller.id.clone());
-            driver.settled().await;
+            driver.pipeline.settled().await;
 
-            let snapshot = driver.latest_snapshot();
+            let snapshot = driver.pipeline.latest_snapshot();
             let Ok(Current { jobs: Some(jobs), .. }) = Current::of(snapshot.as_ref()) else { return Ok(()) };
-            driver.record_failure(self.report_diverged(turn, jobs).await)?;
-            let candidates = driver.turn(|open| jobs.begin_deletion(driver.grain(), &mut open.transaction));
+            driver.pipeline.record_failure(self.report_diverged(turn, jobs).await)?;
+            let candidates = driver.pipeline.turn(|open| jobs.begin_deletion(driver.grain(), &mut open.transaction));
             let deadline = Instant::now() + REVOCATION_TIMEOUT;
             for batch in candidates.unwrap_or_default().chunks(REPLAY_BATCH) {
                 let ends = batch.iter().map(|id| Candidate { host: self, turn, jobs, id }.settle(deadline));
-                driver.record_failure(try_join_all(ends).await)?;
+                driver.pipeline.record_failure(try_join_all(ends).await)?;
             }
             Ok(())
         })
@@ -65,9 +65,9 @@ impl JobHooks for JobHost {
 
     fn admits_call(&self, caller: &CallingJob) -> bool {
         let driver = &self.activation.driver;
-        let snapshot = driver.latest_snapshot();
+        let snapshot = driver.pipeline.latest_snapshot();
         let Ok(Current { jobs: Some(jobs), .. }) = Current::of(snapshot.as_ref()) else { return true };
-        jobs.admits_call(caller, self.me, driver.has_record())
+        jobs.admits_call(caller, self.me, driver.pipeline.has_record())
     }
 }
 
@@ -100,7 +100,7 @@ impl Candidate<'_> {
                 calls.extend(unreached);
             }
         }
-        driver.turn(|open| match status {
+        driver.pipeline.turn(|open| match status {
             Status::Complete => Jobs::end_in_deletion(driver.grain(), self.id, &mut open.transaction),
             Status::Unfinished(calls) => {
                 for call in calls {
@@ -174,7 +174,8 @@ impl Candidate<'_> {
     /// The record of the step that has its effect in the deleting turn, if its result is known.
     fn deleting_step(&self, unrecorded: &[UnrecordedStep], calls: &[OpenCall]) -> Option<Step> {
         let driver = &self.host.activation.driver;
-        let is_running = |call: &&OpenCall| driver.turn(OpenTurn::id) == Some(u128::from_be_bytes(call.key.turn_id()));
+        let is_running =
+            |call: &&OpenCall| driver.pipeline.turn(OpenTurn::id) == Some(u128::from_be_bytes(call.key.turn_id()));
         if let Some(call) = calls.iter().find(is_running) {
             return Some(call.record(&self.turn.reply.data()));
         }

@@ -59,7 +59,7 @@ impl EndingAttempt<'_> {
     }
 
     fn has_expired(&self) -> bool {
-        let snapshot = self.activation.driver.latest_snapshot();
+        let snapshot = self.activation.driver.pipeline.latest_snapshot();
         let Ok(Current { jobs: Some(jobs), .. }) = Current::of(snapshot.as_ref()) else { return false };
         let position = self.run.lock().position;
         let is_held = self.run.divergence().is_some_and(|divergence| divergence.is_held);

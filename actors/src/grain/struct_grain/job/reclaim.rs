@@ -36,7 +36,7 @@ impl JobHost {
     }
 
     fn are_all_waiting(&self) -> bool {
-        let snapshot = self.activation.driver.latest_snapshot();
+        let snapshot = self.activation.driver.pipeline.latest_snapshot();
         let Ok(Current { jobs: Some(jobs), revision, .. }) = Current::of(snapshot.as_ref()) else { return false };
         let runners = lock(&self.runners);
         let runs = lock(&self.runs);
@@ -44,7 +44,7 @@ impl JobHost {
     }
 
     async fn wake_up_early(self: Arc<Self>) {
-        self.activation.driver.ignore_next_use();
+        self.activation.driver.backend.ignore_next_use();
         let context = &self.activation.context;
         let node = context.cluster.original_node();
         let next = match send(&own_grain(context), &Message::default()).await {

@@ -15,7 +15,7 @@ use crate::runtime::clock::wall_clock;
 
 /// Whether the last process may have crashed in a job that it had not claimed.
 pub(super) async fn is_wake_up_suspect(activation: &Activation) -> bool {
-    let snapshot = activation.driver.latest_snapshot();
+    let snapshot = activation.driver.pipeline.latest_snapshot();
     if !Current::of(snapshot.as_ref()).is_ok_and(|current| current.jobs.as_deref().is_some_and(Jobs::has_free_job)) {
         return false;
     }

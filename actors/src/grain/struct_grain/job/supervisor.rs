@@ -90,7 +90,7 @@ impl JobHost {
 
     /// Called with the jobs that were loaded, or that a turn is about to leave. The first job starts the supervisor.
     pub(crate) fn changed(self: &Arc<Self>, jobs: &Jobs) {
-        self.activation.driver.record_job_memory(jobs.estimated_memory());
+        self.activation.driver.backend.record_job_memory(jobs.estimated_memory());
         if let Some(latest) = &mut *lock(&self.latest) {
             latest.clone_from(jobs);
         }
@@ -132,7 +132,7 @@ impl JobHost {
     fn keep_positions(&self) {
         let Activation { context, driver, .. } = &*self.activation;
         // In any other deactivation, the wake-up is due soon.
-        if !self.may_run() || driver.has_deleted() || lock(&self.latest).as_ref().is_none_or(Jobs::is_busy) {
+        if !self.may_run() || driver.pipeline.has_deleted() || lock(&self.latest).as_ref().is_none_or(Jobs::is_busy) {
             return;
         }
         for run in lock(&self.runs).values() {
@@ -170,12 +170,12 @@ impl Supervisor {
         tokio::select! {
             biased;
             _ = host.activation.view.wait() => {}
-            () = host.activation.driver.reads_ended() => return,
+            () = host.activation.driver.readers.ended() => return,
         }
         tokio::select! {
             biased;
             () = host.end_of(Activity::Serving) => {}
-            () = host.activation.driver.reads_ended() => {}
+            () = host.activation.driver.readers.ended() => {}
             () = self.supervise() => {}
         }
         self.hand_over().await;
@@ -232,13 +232,13 @@ impl Supervisor {
         for run in lock(&host.runs).values() {
             run.halt(None);
         }
-        if host.activation.driver.has_deleted() {
+        if host.activation.driver.pipeline.has_deleted() {
             return self.abort_after_deletion().await;
         }
         // Otherwise a heartbeat would activate a grain that was deactivated because it is idle.
         let has_claims = lock(&host.latest).as_ref().is_some_and(|jobs| jobs.claimed_by(host.me).next().is_some());
         let needs_heartbeats = has_claims || lock(&host.runs).values().any(|run| run.is_busy());
-        if host.activation.driver.is_broken() {
+        if host.activation.driver.pipeline.is_broken() {
             // The heartbeat activates the grain again, whose next commit may fail too.
             sleep(Duration::from_millis(HEARTBEAT_INTERVAL)).await;
         }

@@ -23,7 +23,7 @@ use crate::telemetry::observer::struct_grain as observer;
 impl JobHost {
     /// Starts the job of a durable call.
     pub(crate) fn start(self: &Arc<Self>, name: &str) -> Result<Reply, GrainError> {
-        let Some(call) = self.activation.driver.running_call(StoredCall::clone) else {
+        let Some(call) = self.activation.driver.pipeline.running_call(StoredCall::clone) else {
             let problem = format!("`{name}` is a job, which cannot be called directly: a turn has to send it");
             return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
         };
@@ -95,7 +95,7 @@ impl JobHost {
     /// may be undone for a long time. The commit of any other call may still be in flight during the next turn.
     pub(crate) fn note_call(&self, job: &JobId) {
         let Some(run) = lock(&self.runs).get(job).cloned() else { return };
-        self.activation.driver.turn(|turn| {
+        self.activation.driver.pipeline.turn(|turn| {
             let id = turn.id().to_be_bytes();
             let note = move || run.lock().journal.ran_here(id);
             if turn.is_part() { turn.after_commit(note) } else { note() }
@@ -108,7 +108,7 @@ impl JobHost {
 
     /// Handles a wake-up, which is a scheduled call or comes from the supervisor.
     fn wake_up(&self, jobs: &mut Jobs, revision: u64) -> Result<(), GrainError> {
-        let scheduled = self.activation.driver.running_call(StoredCall::clone);
+        let scheduled = self.activation.driver.pipeline.running_call(StoredCall::clone);
         let cluster = &self.activation.context.cluster;
 
         let may_stand_by = self.may_stand_by(jobs);
@@ -134,7 +134,7 @@ impl JobHost {
 
     /// Does the part of a wake-up that needs no commit, if it is on standby. Returns `false` if it has to run.
     pub(super) fn try_wake_up_in_memory(&self) -> bool {
-        let snapshot = self.activation.driver.latest_snapshot();
+        let snapshot = self.activation.driver.pipeline.latest_snapshot();
         let Ok(Current { jobs: Some(jobs), .. }) = Current::of(snapshot.as_ref()) else { return false };
         if !jobs.is_on_standby(wall_clock()) || !self.may_stand_by(jobs) {
             return false;
@@ -171,7 +171,7 @@ impl JobHost {
         let Updated { state, result } = observer::update(grain, method, &step.name, apply)?;
         step.value = result;
         step.is_refused_update = step.has_error()
-            && self.activation.driver.turn(|turn| !turn.has_effects()).unwrap_or(false)
+            && self.activation.driver.pipeline.turn(|turn| !turn.has_effects()).unwrap_or(false)
             && current.has_same_stored_fields(&*state);
         run.lock().is_update_refused = step.is_refused_update;
 
@@ -189,7 +189,7 @@ impl JobHost {
         jobs: Jobs,
         view: &dyn AnyView,
     ) -> Result<(), GrainError> {
-        self.activation.driver.turn(|turn| turn.keeps_state = false);
+        self.activation.driver.pipeline.turn(|turn| turn.keeps_state = false);
         let (mut next, save) = current.change_to(state, view.scope())?;
         self.changed(&jobs);
         next.jobs = Some(Arc::new(jobs));
@@ -223,7 +223,7 @@ impl JobHost {
         let driver = &self.activation.driver;
         let may_run = self.may_run();
         let now = wall_clock();
-        let changed = driver.turn(|turn| {
+        let changed = driver.pipeline.turn(|turn| {
             change(&mut JobTurn {
                 grain: driver.grain(),
                 me: self.me,

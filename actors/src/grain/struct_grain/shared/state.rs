@@ -106,7 +106,7 @@ impl Current {
             RowScan { keys, limit }
         });
         let (record, job_rows) = if definition.format.is_some() {
-            driver.check_indexes().await.map_err(changed_nothing)?;
+            driver.backend.check_indexes().await.map_err(changed_nothing)?;
             driver.first_load(job_scan.clone()).await.map_err(changed_nothing)?
         } else {
             (None, None)
@@ -199,7 +199,7 @@ impl Current {
         let mut is_stored = true;
         let flusher = scope.driver.flusher();
         if let Some(flusher) = flusher {
-            if scope.driver.turn_commits() {
+            if scope.driver.pipeline.turn_commits() {
                 scope.driver.recovery().check_backend()?;
             }
             flusher.enqueue()?;

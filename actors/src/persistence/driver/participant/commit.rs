@@ -7,12 +7,12 @@ use gristmill_storage::internal::Caller as StorageCaller;
 use gristmill_storage::{Commit, Sql, StorageError};
 use tokio::time::Instant;
 
-use crate::persistence::driver::Driver;
+use crate::persistence::backend::GrainBackend;
 use crate::telemetry::warn_throttled;
 
 /// Takes the writes in the order of the visits, and the index of the argument of each.
 pub(super) async fn commit_all(
-    driver: &Driver,
+    backend: &GrainBackend,
     writes: Vec<Write<Sql>>,
     arguments: &[u32],
     deadline: Instant,
@@ -20,15 +20,15 @@ pub(super) async fn commit_all(
     let CommitOrder { positions, retries_in_visit_order } = CommitOrder::new(&writes, arguments);
     let mut visits: Vec<_> = writes.into_iter().map(commit_of).map(Some).collect();
     let mut commits: Vec<_> = positions.iter().filter_map(|position| visits.get_mut(*position)?.take()).collect();
-    let Err(mut error) = send(driver, &commits, deadline).await else { return Ok(()) };
+    let Err(mut error) = send(backend, &commits, deadline).await else { return Ok(()) };
 
     if retries_in_visit_order && is_rejected_statement(&error) {
         let mut numbered = Vec::from_iter(positions.into_iter().zip(commits));
         numbered.sort_by_key(|(position, _)| *position);
         commits = numbered.into_iter().map(|(_, commit)| commit).collect();
-        match send(driver, &commits, deadline).await {
+        match send(backend, &commits, deadline).await {
             Ok(()) => {
-                report_visit_order(driver, &commits, &error);
+                report_visit_order(backend, &commits, &error);
                 return Ok(());
             }
             Err(again) if is_rejected_statement(&again) => {}
@@ -36,14 +36,13 @@ pub(super) async fn commit_all(
         }
     }
     let statements: Vec<_> = commits.into_iter().flat_map(|commit| commit.sql).collect();
-    Err(driver.commit_error(error, &statements))
+    Err(backend.commit_error(error, &statements))
 }
 
 /// The caller retries the whole call, so the commit does not keep all its grains waiting for the end of an outage.
-async fn send(driver: &Driver, commits: &[Commit], deadline: Instant) -> Result<(), StorageError> {
-    let storage = driver.storage.on_behalf_of(StorageCaller { deadline: Some(deadline), ..StorageCaller::default() });
-    let committed =
-        driver.cluster.original_node().departure.during(Activity::Commits, storage.commit_all(commits)).await;
+async fn send(backend: &GrainBackend, commits: &[Commit], deadline: Instant) -> Result<(), StorageError> {
+    let storage = backend.storage.on_behalf_of(StorageCaller { deadline: Some(deadline), ..StorageCaller::default() });
+    let committed = backend.node().departure.during(Activity::Commits, storage.commit_all(commits)).await;
     committed.unwrap_or_else(|| Err(StorageError::Failed("this member has withdrawn".into())))
 }
 
@@ -57,10 +56,10 @@ const fn is_rejected_statement(error: &StorageError) -> bool {
     matches!(error, StorageError::Constraint { .. } | StorageError::Statement(_))
 }
 
-fn report_visit_order(driver: &Driver, commits: &[Commit], error: &StorageError) {
+fn report_visit_order(backend: &GrainBackend, commits: &[Commit], error: &StorageError) {
     let order: Vec<_> = commits.iter().filter_map(|commit| Some(commit.state.as_ref()?.grain.to_string())).collect();
     warn_throttled!(
-        driver.cluster.original_node(),
+        backend.node(),
         ?order,
         %error,
         "the SQL statements of an atomic call have succeeded only in the order of its grains' kinds and names: reorder \

@@ -1,7 +1,6 @@
 //! What follows a part: the next grain, or after the last one the commit.
 
 use std::future::ready;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -22,7 +21,9 @@ use crate::call::outcome::Outcome;
 use crate::call::request_error::{RequestError, Undelivered};
 use crate::call::storage_error::after_activation;
 use crate::call::{ATOMIC, Envelope, ErrorCode, GrainError, Reply};
-use crate::persistence::driver::{Caller, Driver};
+use crate::persistence::backend::GrainBackend;
+use crate::persistence::driver::Caller;
+use crate::persistence::driver::pipeline::Pipeline;
 use crate::request::atomic::hop::Hop;
 use crate::runtime::clock::milliseconds;
 use crate::runtime::environment::random_range;
@@ -49,7 +50,8 @@ pub(crate) trait PartCaller: Sync {
 }
 
 pub(super) struct Next<'a> {
-    driver: &'a Arc<Driver>,
+    backend: &'a GrainBackend,
+    pipeline: &'a Pipeline,
     caller: &'a dyn PartCaller,
     message: &'a Envelope,
     mode: Mode,
@@ -64,10 +66,16 @@ pub(super) struct InDoubt {
 }
 
 impl<'a> Next<'a> {
-    pub(super) fn new(driver: &'a Arc<Driver>, mode: Mode, message: &'a Envelope, caller: &'a dyn PartCaller) -> Self {
-        let default = || deadline_in(driver.cluster.original_node().config.request_timeout);
+    pub(super) fn new(
+        backend: &'a GrainBackend,
+        pipeline: &'a Pipeline,
+        mode: Mode,
+        message: &'a Envelope,
+        caller: &'a dyn PartCaller,
+    ) -> Self {
+        let default = || deadline_in(backend.node().config.request_timeout);
         let deadline = message.origin.deadline.map_or_else(default, |deadline| deadline.end);
-        Self { driver, caller, message, mode, deadline }
+        Self { backend, pipeline, caller, message, mode, deadline }
     }
 
     /// Returns the definite answer, if there is one in time. `call` has the results so far, with that of this part.
@@ -76,7 +84,7 @@ impl<'a> Next<'a> {
         mut call: AtomicCall,
         write: Option<Box<Write<Sql>>>,
     ) -> Result<HopResult, InDoubt> {
-        self.driver.record_size_after(write.as_ref().and_then(|write| write.state.as_ref()));
+        self.backend.record_size_after(write.as_ref().and_then(|write| write.state.as_ref()));
         let receiver = call.advance();
         if !self.caller.advance(if receiver.is_some() { Stage::Forwarded } else { Stage::Storing }) {
             return Ok(Err(cancelled()));
@@ -105,8 +113,9 @@ impl<'a> Next<'a> {
 
         let next = &receiver.grain.clone();
         let is_caller_gone = &|| self.caller.is_gone();
-        let mut wait = Wait { driver: self.driver, is_caller_gone, next, hop: call.hop, limit };
-        let mut hop = Hop::new(&self.driver.cluster, receiver, SmolStr::new(self.message.origin.trace()));
+        let mut wait =
+            Wait { backend: self.backend, pipeline: self.pipeline, is_caller_gone, next, hop: call.hop, limit };
+        let mut hop = Hop::new(&self.backend.cluster, receiver, SmolStr::new(self.message.origin.trace()));
         if !hop.is_located() {
             match wait.within_limit(&mut hop.locate().boxed()).await {
                 Some(Ok(())) => {}
@@ -138,12 +147,12 @@ impl<'a> Next<'a> {
     }
 
     fn too_long(&self, next: &ClusterIdentity) -> String {
-        format!("{} has waited too long for {next}", self.driver.grain)
+        format!("{} has waited too long for {next}", self.backend.grain)
     }
 
     fn report(&self, cause: &str) {
-        let node = self.driver.cluster.original_node();
-        let identity = &self.driver.grain;
+        let node = self.backend.node();
+        let identity = &self.backend.grain;
         let method = &*self.message.message;
         node.telemetry.metrics.atomic_fences.add(self.mode.needs_fence().into());
         node.telemetry.failure(identity, method, Outcome::Failed, &cause);
@@ -151,7 +160,7 @@ impl<'a> Next<'a> {
     }
 
     async fn commit(&self, call: AtomicCall, write: Option<Box<Write<Sql>>>) -> Result<HopResult, InDoubt> {
-        let Self { driver, mode, deadline, .. } = *self;
+        let Self { backend, mode, deadline, .. } = *self;
         // A duplicate has the writes of earlier grains if these have lost their key.
         let earlier = call.writes.into_iter().filter(|_| mode == Mode::Commit);
         let earlier: Option<Vec<_>> = earlier.map(PartWrite::into_write).collect();
@@ -159,7 +168,7 @@ impl<'a> Next<'a> {
         writes.extend(write.map(|write| *write));
 
         let results = atomic::complete(&mut writes, &call.results);
-        let limit = driver.cluster.original_node().peers.local().config().frame_limit;
+        let limit = backend.node().peers.local().config().frame_limit;
         if results.len() + REPLY_OVERHEAD > limit {
             return Ok(Err(too_large(results.len() + REPLY_OVERHEAD, limit)));
         }
@@ -168,7 +177,7 @@ impl<'a> Next<'a> {
             return Ok(results);
         }
 
-        match commit_all(driver, writes, &call.order, deadline).await {
+        match commit_all(backend, writes, &call.order, deadline).await {
             Ok(()) => Ok(results),
             Err(CommitError::Unknown(error)) => {
                 Err(InDoubt { cause: error.to_string(), if_stored: ready(results).boxed() })

@@ -11,7 +11,8 @@ use gristmill_messages::ClusterIdentity;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::call::atomic::Probe;
-use crate::persistence::driver::Driver;
+use crate::persistence::backend::GrainBackend;
+use crate::persistence::driver::pipeline::Pipeline;
 use crate::request::atomic::hop::probe;
 use crate::runtime::clock::milliseconds;
 
@@ -20,7 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Its methods return `None` if they have stopped waiting.
 pub(super) struct Wait<'a> {
-    pub(super) driver: &'a Driver,
+    pub(super) backend: &'a GrainBackend,
+    pub(super) pipeline: &'a Pipeline,
     pub(super) is_caller_gone: &'a (dyn Fn() -> bool + Sync),
     pub(super) next: &'a ClusterIdentity,
     pub(super) hop: u32,
@@ -30,7 +32,7 @@ pub(super) struct Wait<'a> {
 impl Wait<'_> {
     /// Waits up to the current limit. This member's own writes show how slow the backend is.
     pub(super) async fn within_limit<T>(&mut self, answer: &mut BoxFuture<'_, T>) -> Option<T> {
-        let writes = &self.driver.storage.monitor().writes;
+        let writes = &self.backend.storage.monitor().writes;
         while let Some(step) = self.limit.next_step(milliseconds(writes.peak_latency())) {
             let began = Instant::now();
             let successes = writes.successes();
@@ -60,7 +62,7 @@ impl Wait<'_> {
             let stage = tokio::select! {
                 biased;
                 answer = &mut *answer => return Some(answer),
-                stage = Box::pin(probe(&self.driver.cluster, self.next, question, self.probe_timeout())) => stage,
+                stage = Box::pin(probe(&self.backend.cluster, self.next, question, self.probe_timeout())) => stage,
             };
             self.limit.waited(milliseconds(began.elapsed()), false);
             if !self.limit.extend(stage) {
@@ -72,7 +74,7 @@ impl Wait<'_> {
     /// Asks the next grain to abort the attempt, and waits briefly for its answer.
     pub(super) async fn cancel<T>(&self, answer: &mut BoxFuture<'_, T>) -> Option<T> {
         let cancellation = async {
-            probe(&self.driver.cluster, self.next, Probe { hop: self.hop, cancels: true }, self.probe_timeout()).await;
+            probe(&self.backend.cluster, self.next, Probe { hop: self.hop, cancels: true }, self.probe_timeout()).await;
             pending().await
         };
         tokio::select! {
@@ -88,7 +90,7 @@ impl Wait<'_> {
 
     /// Whether nobody needs the answer, or the wait would delay changes in memory for the length of an outage.
     fn is_pointless(&self) -> bool {
-        (self.is_caller_gone)() || self.driver.serves_from_memory() && self.driver.storage.monitor().is_down()
+        (self.is_caller_gone)() || self.pipeline.serves_from_memory() && self.backend.storage.monitor().is_down()
     }
 
     /// Also checks whenever the task is woken, as it is by a cancellation.

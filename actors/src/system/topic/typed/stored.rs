@@ -82,8 +82,8 @@ impl Grain for StoredTopic {
 
         let entry = Entry { metadata: Running::metadata().entries(), trace: Running::trace(), ..Entry::default() };
         let exchange = self.dispatcher.as_deref().map(|shared| &shared.exchange);
-        driver.begin_turn();
-        let next = driver.turn(|turn| match call.name() {
+        driver.pipeline.begin_turn();
+        let next = driver.pipeline.turn(|turn| match call.name() {
             ENQUEUE => enqueue(context.identity(), &call, entry, &mut turn.transaction),
             PUBLISH => publish(context, log, call.decode_unnamed()?, &entry, turn).map(Some),
             SUBSCRIBE | UNSUBSCRIBE => {

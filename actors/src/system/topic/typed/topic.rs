@@ -331,7 +331,7 @@ impl Scope {
     }
 
     fn publish_live(&self, topic: Cow<'static, str>, json: Result<Bytes, RequestError>) {
-        self.driver.turn(|turn| match json.map(publication) {
+        self.driver.pipeline.turn(|turn| match json.map(publication) {
             Ok(message) => Route::Direct.push_after(turn, &self.context, topic, message),
             Err(error) => turn.fail(GrainError::internal(error)),
         });
@@ -368,12 +368,12 @@ impl Scope {
     /// Messages would overtake the durable call, so the live topic is told before the commit.
     fn announce(&self, topic: &ErasedTopic, subscription: &log::Subscription) {
         let announcement = subscribers::announce(self.context.cluster(), &topic.name, subscription);
-        self.driver.turn(|turn| turn.add_announcement(announcement));
+        self.driver.pipeline.turn(|turn| turn.add_announcement(announcement));
 
         let cache = self.driver.subscriptions();
         let topic = topic.grain().identity;
         if let Some(update) = cache.begin_commit(&topic) {
-            self.driver.turn(|turn| turn.after_commit(move || cache.finish(&topic, update, Some(true))));
+            self.driver.pipeline.turn(|turn| turn.after_commit(move || cache.finish(&topic, update, Some(true))));
         }
     }
 

@@ -39,7 +39,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         rule: "A2",
         file: "actors/src/grain/cell/turns.rs",
         text: "self.end_exclusive_turn(driver, message, answer).await;",
-        replacement: "$0 if $ON && driver.recovery().has_part() { return Continue(()); }",
+        replacement: "$0 if $ON && driver.pipeline.has_part() { return Continue(()); }",
     },
     Defect {
         name: "EarlyTurn",
@@ -131,10 +131,10 @@ pub(crate) const DEFECTS: &[Defect] = &[
         replacement: "Some(receiver) if $ON && call.has_key() => { use gristmill_core::transaction::keys::Table; \
                       let row = write.iter().flat_map(|it| &it.rows).map(|(key, _)| key.clone())\
                       .find(|key| Table::Answers.has(key)).unwrap_or_default(); \
-                      let driver = Arc::clone(self.driver); let if_stored = async move { \
+                      let storage = self.backend.storage.clone(); let if_stored = async move { \
                       let end = [&row[..], &[0]].concat(); \
                       let rows = \
-                      driver.storage.scan(&row[..]..&end[..], gristmill_storage::Order::Ascending, 1).await; \
+                      storage.scan(&row[..]..&end[..], gristmill_storage::Order::Ascending, 1).await; \
                       let answer: Option<gristmill_core::transaction::StoredAnswer> = \
                       rows.ok().and_then(|mut rows| prost::Message::decode(rows.pop()?.1).ok()); \
                       answer.map(|it| Reply { message: ATOMIC.into(), data: it.data.into() })\

@@ -59,7 +59,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         rule: "job_begins_after_its_commit",
         file: "actors/src/grain/struct_grain/job/supervisor.rs",
         text: "= driver.readable_snapshot().await {",
-        replacement: "= if $ON && !driver.is_closed() { driver.latest_snapshot() } \
+        replacement: "= if $ON && !driver.pipeline.is_closed() { driver.pipeline.latest_snapshot() } \
                       else { driver.readable_snapshot().await } {",
     },
     // The result of a step is recorded although its job is gone.
@@ -172,7 +172,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
     Defect {
         name: "UnknownAsAborted",
         rule: "error_says_what_may_have_happened",
-        file: "actors/src/persistence/driver/io.rs",
+        file: "actors/src/persistence/backend.rs",
         text: "_ => CommitError::Unknown(error),",
         replacement: "_ if $ON => CommitError::NotStored(StorageError::NotSaved(error.to_string())), $0",
     },
@@ -181,7 +181,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "IgnoredConflict",
         rule: "reply_follows_its_commit",
         file: "actors/src/persistence/driver/io.rs",
-        text: "stored.map_err(|error| self.commit_error(error, &[]))",
+        text: "stored.map_err(|error| self.backend.commit_error(error, &[]))",
         replacement: "if $ON && matches!(stored, Err(StorageError::StaleWriter)) { return Ok(Vec::new()); } $0",
     },
     // A commit replaces any version of the record.
@@ -191,7 +191,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         file: "actors/src/persistence/driver/io.rs",
         text: "let is_save =",
         replacement: "if $ON && let Some(state) = &mut write.state \
-                      && let Ok(record) = self.storage.load(&self.grain).await \
+                      && let Ok(record) = self.backend.storage.load(&self.backend.grain).await \
                       { state.old = record.map(|record| record.version); } $0",
     },
     // An activation ignores the jobs that it has read with its record.
@@ -248,7 +248,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "LeftIndexEntry",
         rule: "index_changes_with_the_state",
         file: "actors/src/persistence/driver/turns.rs",
-        text: "entries_of_versions(self.telemetry(), indexes, &self.grain.identity, record.as_ref()));",
+        text: "entries_of_versions(self.telemetry(), indexes, name, record.as_ref()));",
         replacement: "$0 if $ON { entries.clear(); }",
     },
     // No sweeper recovers the lost wake of an inbox.

@@ -59,7 +59,7 @@ impl Changes {
     }
 
     fn has_stored_state(&self) -> bool {
-        self.activation.definition.format.is_some() && self.activation.driver.has_record()
+        self.activation.definition.format.is_some() && self.activation.driver.pipeline.has_record()
     }
 
     #[cold]
@@ -80,17 +80,17 @@ impl Changes {
         context: &GrainContext,
     ) -> Result<(), GrainError> {
         let driver = &self.activation.driver;
-        let had_record = driver.has_record();
+        let had_record = driver.pipeline.has_record();
         // The lease may have expired while the state was loaded.
         context.cluster.lease().held().await;
-        if driver.is_discarded() {
+        if driver.readers.is_discarded() {
             return Err(aborted());
         }
 
         let result = context.deferring_stop(&view.scope().context, self.run_hook(hook, Payload::default(), view)).await;
         match result {
             // Its callers would otherwise activate and delete it in a loop.
-            Ok(()) if driver.has_deleted() && !had_record => {
+            Ok(()) if driver.pipeline.has_deleted() && !had_record => {
                 Err(GrainError::internal(format_args!("`{}` deletes a grain that has no stored state", hook.name)))
             }
             // Whether or not its commit was stored, no call has run, so the callers may retry.
@@ -110,7 +110,7 @@ impl Changes {
         if let Err(error) = self.run_hook(hook, reason.into(), &**view).await {
             self.activation.context.report_loss(Loss::FailedHook, &error);
         } else if !self.activation.moves_memory() {
-            self.activation.driver.recovery().release_memory();
+            self.activation.driver.memory.release();
         }
     }
 
@@ -118,7 +118,7 @@ impl Changes {
     async fn run_hook(&self, hook: &Method, arguments: Payload, view: &dyn AnyView) -> Result<(), GrainError> {
         let context = &self.activation.context;
         let call = OwnCall::new(hook.name, arguments, Values::default()).envelope();
-        self.activation.driver.recovery().resume();
+        self.activation.driver.pipeline.resume();
         let begun = context.begin_call(Instant::now());
         observer::turn_began(&context.identity, &call, Source::Hook);
         let ended = AssertUnwindSafe(self.run_change(hook, Call::new(&call), view)).catch_unwind().await;
@@ -155,7 +155,7 @@ impl Changes {
             flusher.flush().await;
         }
         let kind = if is_deactivation { Hook::Deactivation } else { Hook::Activation };
-        self.activation.driver.turn(|turn| turn.transaction.end_hook(kind, wall_clock()));
+        self.activation.driver.pipeline.turn(|turn| turn.transaction.end_hook(kind, wall_clock()));
         // An activation that only a wake-up has caused must not cause the next one.
         let wakes_jobs = is_deactivation && self.was_called.load(Ordering::Relaxed);
         self.end_change(Change { is_write_behind, is_implicit: true, wakes_jobs }, current, state, view).map(|()| reply)
@@ -166,13 +166,13 @@ impl Changes {
     fn joins_last_flush(&self, current: &Current, state: &AnyState) -> bool {
         let Activation { driver, context, .. } = &*self.activation;
         let may_park = driver.flusher().is_some_and(|flusher| flusher.has_unsaved_state() || context.has_successor());
-        may_park && !driver.turn_commits() && current.can_store(state)
+        may_park && !driver.pipeline.turn_commits() && current.can_store(state)
     }
 
     fn commits(&self, is_write_behind: bool, current: &Current, state: &AnyState) -> bool {
         let driver = &self.activation.driver;
         let saves = || !is_write_behind && !current.has_same_stored_fields(state);
-        driver.turn_commits() || saves()
+        driver.pipeline.turn_commits() || saves()
     }
 
     async fn commit(&self, mut answer: Result<Reply, GrainError>) -> Result<(), GrainError> {
@@ -187,14 +187,16 @@ impl Changes {
             }
         }
 
-        if !self.activation.view.initialized() && driver.turn_commits() {
-            driver.hold_permit(driver.admission().force_acquire(Work::activation(&driver.grain().kind, None)));
+        if !self.activation.view.initialized() && driver.pipeline.turn_commits() {
+            driver
+                .pipeline
+                .hold_permit(driver.backend.admission().force_acquire(Work::activation(&driver.grain().kind, None)));
         }
         let (caller, verdict) = oneshot::channel();
         driver.end_turn(Caller { reply: ReplyTo::local(caller), ..Caller::default() }, answer, None);
         let result = result_of(verdict).await;
         if !reminders.is_empty() {
-            driver.settled().await;
+            driver.pipeline.settled().await;
             driver.restore_reminders(reminders).await;
         }
         result.ok_or_else(aborted)?
@@ -202,7 +204,7 @@ impl Changes {
 
     async fn prepare_exclusive(&self, reply: &Reply) -> Result<Vec<Reminder>, StorageError> {
         let driver = &self.activation.driver;
-        if let Some(jobs) = driver.job_hooks().filter(|_| driver.is_deleting()) {
+        if let Some(jobs) = driver.readers.job_hooks().filter(|_| driver.pipeline.is_deleting()) {
             jobs.end_jobs(&DeletingTurn { caller: None, reply, queued_messages: &Vec::new }).await?;
         }
         driver.prepare_exclusive().await

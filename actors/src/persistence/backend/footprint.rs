@@ -1,6 +1,5 @@
-//! The size and the last use of an activation, for the memory budget, and the memory of its key filter.
+//! The size and the last use of an activation, for the memory budget.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
@@ -8,7 +7,7 @@ use gristmill_core::placement::memory::{MemoryUse, estimate};
 use gristmill_core::transaction::{NewState, StateChange};
 use gristmill_storage::Record;
 
-use super::{Driver, DriverState};
+use super::GrainBackend;
 
 #[derive(Default)]
 pub(super) struct Footprint {
@@ -19,7 +18,7 @@ pub(super) struct Footprint {
     ignores_next_use: AtomicBool,
 }
 
-impl Driver {
+impl GrainBackend {
     /// `None` if the member has no budget.
     #[inline]
     pub(crate) fn memory_use(&self) -> Option<MemoryUse> {
@@ -37,7 +36,7 @@ impl Driver {
         if footprint.ignores_next_use.load(Relaxed) {
             footprint.ignores_next_use.store(false, Relaxed);
         } else {
-            footprint.last_use.store(self.cluster.original_node().memory.next_use(), Relaxed);
+            footprint.last_use.store(self.node().memory.next_use(), Relaxed);
         }
     }
 
@@ -56,29 +55,8 @@ impl Driver {
         }
     }
 
-    /// Lets the filter of idempotency keys grow, as long as the member has memory left for such filters.
-    pub(super) fn resize_key_filter(&self) {
-        let DriverState { machine, key_filter_memory: held, .. } = &mut *self.lock();
-        machine.resize_key_filter(|bytes| {
-            held.take_if(|permit| permit.num_permits() > bytes);
-            let missing = bytes - held.as_ref().map_or(0, |permit| permit.num_permits());
-            if missing == 0 {
-                return true;
-            }
-            let available = Arc::clone(&self.cluster.original_node().key_filter_memory);
-            let Ok(permit) = available.try_acquire_many_owned(missing.try_into().unwrap_or(u32::MAX)) else {
-                return false;
-            };
-            match held {
-                Some(held) => held.merge(permit),
-                None => *held = Some(permit),
-            }
-            true
-        });
-    }
-
     /// Called with the record that was loaded.
-    pub(super) fn record_size(&self, record: Option<&Record>) {
+    pub(in crate::persistence) fn record_size(&self, record: Option<&Record>) {
         let Some(footprint) = &self.footprint else { return };
         self.replace_estimate(&footprint.bytes, estimate(record.map_or(0, |record| record.data.len())));
     }
@@ -86,13 +64,13 @@ impl Driver {
     fn replace_estimate(&self, part: &AtomicUsize, bytes: usize) {
         let before = part.swap(bytes, Relaxed);
         if bytes > before {
-            self.cluster.original_node().memory.grow(bytes - before);
+            self.node().memory.grow(bytes - before);
         }
     }
 
     /// Called with the change that is about to be committed.
     #[inline]
-    pub(super) fn record_size_after(&self, change: Option<&StateChange>) {
+    pub(in crate::persistence) fn record_size_after(&self, change: Option<&StateChange>) {
         match change.map(|change| &change.new) {
             Some(NewState::Record(record)) => self.record_size(Some(record)),
             Some(NewState::Nothing) => self.record_size(None),

@@ -1,0 +1,74 @@
+//! Names the work of an activation for the admission controller, and counts the reads that need no turn.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use gristmill_core::request::Failure;
+use gristmill_storage::{Sql, SqlRow, StorageError};
+
+use super::GrainBackend;
+use crate::call::storage_error::{after_activation, outage};
+use crate::call::{Envelope, Running, SHED};
+use crate::node::{Admission, AdmissionPermit, Work};
+use crate::persistence::index_status::outdate_unknown;
+
+impl GrainBackend {
+    #[inline]
+    pub(crate) fn admission(&self) -> &Arc<Admission> {
+        &self.node().admission
+    }
+
+    /// The work of a direct call or a one-way message that is not wrapped, or of a tick.
+    #[inline]
+    pub(crate) fn work_of<'a>(&'a self, message: &'a Envelope) -> Work<'a> {
+        if message.origin.metadata.is_implicit() || message.is_tick() {
+            return Work::call(&self.grain.kind, Work::TIMERS, None);
+        }
+        Work::call(&self.grain.kind, &message.message, message.origin.deadline)
+    }
+
+    /// Its caller gets `Overloaded`, unless the call has waited because of an outage.
+    #[cold]
+    pub(crate) fn failure_of_shed_call(&self) -> Failure {
+        let cause =
+            if self.storage.monitor().is_stalled() { after_activation(outage()).to_string() } else { String::new() };
+        Failure::NotDelivered(SHED, cause)
+    }
+
+    /// Queries the user's tables. If that is slow, further calls of the running method wait for a permit.
+    pub(crate) async fn query(&self, sql: &Sql) -> Result<Vec<SqlRow>, StorageError> {
+        let permit = self.count_running(|work| work.read());
+        let rows = self.storage.select(sql).await;
+        permit.finish(rows.is_ok());
+        rows
+    }
+
+    /// The permit for a load of the record. If loads are slow, further activations of the kind wait.
+    pub(in crate::persistence) fn count_load(&self) -> AdmissionPermit {
+        self.admission().force_acquire(self.work_of_activation().read())
+    }
+
+    /// Counts an operation of the code that runs on this thread.
+    pub(in crate::persistence) fn count_running(&self, adapt: fn(Work<'_>) -> Work<'_>) -> AdmissionPermit {
+        if Running::is_grain() && !Running::has_activated() {
+            return self.admission().force_acquire(adapt(self.work_of_activation()));
+        }
+        let method = Running::method().map(|running| running.method).unwrap_or_default();
+        self.admission().force_acquire(adapt(Work::call(&self.grain.kind, &method, Running::caller_deadline())))
+    }
+
+    fn work_of_activation(&self) -> Work<'_> {
+        if self.node().background_targets.contains(&self.grain) {
+            Work::background_activation(&self.grain.kind)
+        } else {
+            Work::activation(&self.grain.kind, None)
+        }
+    }
+
+    /// Precedes the load of a state. It counts as a load, or all activations of a new member would begin at once.
+    pub(crate) async fn check_indexes(&self) -> Result<(), StorageError> {
+        let node = self.node();
+        let _permit = (!node.has_checked_indexes.load(Ordering::Acquire)).then(|| self.count_load());
+        outdate_unknown(node, &self.storage).await
+    }
+}
