@@ -48,7 +48,7 @@ use self::barrier::Barrier;
 use self::commit::Commits;
 use self::dialect::CITUS;
 use self::direct::Direct;
-use self::layout::{Part, PerPart, Place};
+use self::layout::{PerPart, Place, TablePart};
 use self::placement::Placement;
 pub(super) use self::read::load_without_lock;
 use self::read::{Answers, Loads, Scans};
@@ -183,8 +183,8 @@ impl Citus {
     /// The index of the inboxes is not needed without a horizon.
     pub(super) async fn scan_index(&self, scan: &IndexScan) -> Result<Option<Rows>, StorageError> {
         let IndexScan::Answers { slot, times, limit } = scan else { return Ok(None) };
-        let statement = index::answers_of_part(Part::of_slot(*slot).value(), *slot, times, *limit);
-        self.answers.get(Part::of_slot(*slot)).run(statement).await.map(Some)
+        let statement = index::answers_of_part(TablePart::of_slot(*slot).value(), *slot, times, *limit);
+        self.answers.get(TablePart::of_slot(*slot)).run(statement).await.map(Some)
     }
 
     pub(super) async fn count_rows(&self, keys: Range<&[u8]>) -> Result<u64, StorageError> {

@@ -14,7 +14,7 @@ use tokio_postgres::types::Type;
 
 use super::barrier::await_user_tables;
 use super::dialect::{CITUS, WITHOUT_SQL};
-use super::layout::{Part, Place, lock_with, with_pinned_shard};
+use super::layout::{Place, TablePart, lock_with, with_pinned_shard};
 use super::numbers;
 use super::placement::Placement;
 use super::shared_queue::SharedQueue;
@@ -207,13 +207,13 @@ impl CommitStatements for Commits {
 }
 
 /// Returns the part of a commit that changes nothing else.
-pub(super) fn only_part(commit: &CommitGroup) -> Option<Part> {
+pub(super) fn only_part(commit: &CommitGroup) -> Option<TablePart> {
     let mut parts = parts(commit);
     let first = parts.next().unwrap_or_default();
     (commit.sql().is_empty() && parts.all(|part| part == first)).then_some(first)
 }
 
-fn parts(commit: &CommitGroup) -> impl Iterator<Item = Part> {
+fn parts(commit: &CommitGroup) -> impl Iterator<Item = TablePart> {
     let states = commit.states().map(|state| Place::of_grain(&state.grain).part);
     states.chain(commit.rows().iter().map(|(key, _)| Place::of_key(key).part))
 }
@@ -257,8 +257,8 @@ fn encode(commits: &[CommitGroup], numbers: Vec<i64>, lock: &'static str) -> Vec
     statements
 }
 
-fn changes_by_part(commits: &[CommitGroup], numbers: Vec<i64>) -> BTreeMap<Part, Changes<'_>> {
-    let mut parts = BTreeMap::<Part, Changes<'_>>::new();
+fn changes_by_part(commits: &[CommitGroup], numbers: Vec<i64>) -> BTreeMap<TablePart, Changes<'_>> {
+    let mut parts = BTreeMap::<TablePart, Changes<'_>>::new();
     let mut numbers = numbers.into_iter();
     for commit in commits {
         for state in commit.states() {
@@ -281,7 +281,7 @@ fn changes_by_part(commits: &[CommitGroup], numbers: Vec<i64>) -> BTreeMap<Part,
 /// Returns whether the commit fails anyway if its grain has inserted this row in a hidden commit. That is so if the
 /// grain's version is in the same part, and therefore hidden too. It is not so for an index, or for a row that a topic
 /// writes for its subscriber.
-fn is_fenced(key: &[u8], part: Part, commit: &CommitGroup) -> bool {
+fn is_fenced(key: &[u8], part: TablePart, commit: &CommitGroup) -> bool {
     let mut versioned = commit.states().filter(|state| state.old.is_some());
     !key.starts_with(b"I") && versioned.any(|state| Place::of_grain(&state.grain).part == part)
 }
@@ -327,7 +327,7 @@ impl<'a> Changes<'a> {
         }
     }
 
-    fn encode(self, part: Part, lock: &'static str, Stages { locks, records, rows }: &mut Stages) {
+    fn encode(self, part: TablePart, lock: &'static str, Stages { locks, records, rows }: &mut Stages) {
         let statement = |text, mut values: Values| {
             values.push(part.parameter());
             Statement::write(text, values, 0)
@@ -358,7 +358,7 @@ impl<'a> Changes<'a> {
 }
 
 /// Citus routes an insert only if it has a list of values. The part is the last column.
-fn inserts(table: &str, mut rows: Vec<Values>, part: Part, ending: &str) -> Vec<Statement> {
+fn inserts(table: &str, mut rows: Vec<Values>, part: TablePart, ending: &str) -> Vec<Statement> {
     let insert = |rows: &mut [Values]| {
         let mut tuples = Vec::new();
         let mut values = Values::new();

@@ -19,7 +19,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
 use self::checks::{CHECK_TIMEOUT, Unfit, check_identity, check_reach};
-use super::layout::{Part, PerPart, VALUES};
+use super::layout::{PerPart, TablePart, VALUES};
 use crate::backend::postgres::connect::Connector;
 use crate::backend::postgres::database::Database;
 use crate::backend::postgres::recovery::terminate_silent_sessions;
@@ -79,7 +79,7 @@ impl Direct {
         Ok(direct)
     }
 
-    pub(super) fn pool_of(&self, part: Part) -> Option<Arc<WorkerPool>> {
+    pub(super) fn pool_of(&self, part: TablePart) -> Option<Arc<WorkerPool>> {
         lock(&self.state).routes.get(part).clone()
     }
 

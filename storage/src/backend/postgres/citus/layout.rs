@@ -42,7 +42,7 @@ pub(super) use with_pinned_shard;
 
 /// The data of one slot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Part(u8);
+pub(super) struct TablePart(u8);
 
 /// A value for each part.
 #[derive(Default)]
@@ -51,12 +51,12 @@ pub(super) struct PerPart<T>([T; SLOTS as usize]);
 /// Where something is stored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Place {
-    pub(super) part: Part,
+    pub(super) part: TablePart,
     /// `None` if it does not belong to one grain or index.
     pub(super) lock: Option<i32>,
 }
 
-impl Part {
+impl TablePart {
     pub(super) const fn of_slot(slot: u8) -> Self {
         Self(slot % SLOTS)
     }
@@ -71,19 +71,19 @@ impl Part {
 }
 
 impl<T> PerPart<T> {
-    pub(super) fn new(value: impl Fn(Part) -> T) -> Self {
-        Self(std::array::from_fn(|slot| value(Part(slot as u8))))
+    pub(super) fn new(value: impl Fn(TablePart) -> T) -> Self {
+        Self(std::array::from_fn(|slot| value(TablePart(slot as u8))))
     }
 
     #[expect(clippy::indexing_slicing, reason = "a part is below the number of slots")]
-    pub(super) fn get(&self, part: Part) -> &T {
+    pub(super) fn get(&self, part: TablePart) -> &T {
         &self.0[usize::from(part.0)]
     }
 }
 
 impl Place {
     pub(super) fn of_grain(grain: &ClusterIdentity) -> Self {
-        Self { part: Part(keys::slot(grain)), lock: Some((grain.stable_hash() % LOCKS) as i32) }
+        Self { part: TablePart(keys::slot(grain)), lock: Some((grain.stable_hash() % LOCKS) as i32) }
     }
 
     /// A key that is not one of Gristmill's is in the first part.
@@ -128,9 +128,9 @@ pub(super) fn is_poll(Range { start, end }: Range<&[u8]>) -> bool {
 }
 
 /// The part of a key that has a slot.
-fn slot_of(key: &[u8]) -> Option<Part> {
+fn slot_of(key: &[u8]) -> Option<TablePart> {
     match key {
-        [b'A' | b'D' | b'Q' | b'R' | b'S', slot @ ..SLOTS, ..] => Some(Part(*slot)),
+        [b'A' | b'D' | b'Q' | b'R' | b'S', slot @ ..SLOTS, ..] => Some(TablePart(*slot)),
         _ => None,
     }
 }

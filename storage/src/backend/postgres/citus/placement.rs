@@ -7,7 +7,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
 use super::direct::Direct;
-use super::layout::{Part, PerPart, VALUES};
+use super::layout::{PerPart, TablePart, VALUES};
 use crate::backend::postgres::compartment::Workers;
 use crate::backend::postgres::database::Database;
 use crate::backend::postgres::worker_pool::WorkerPool;
@@ -32,7 +32,7 @@ impl Placement {
         Self { parts: Mutex::default(), user_tables: Mutex::default(), direct }
     }
 
-    pub(super) fn pool_of(&self, part: Part) -> Option<Arc<WorkerPool>> {
+    pub(super) fn pool_of(&self, part: TablePart) -> Option<Arc<WorkerPool>> {
         self.direct.as_ref()?.pool_of(part)
     }
 
@@ -40,7 +40,7 @@ impl Placement {
         self.direct.as_deref().map(Direct::warnings).unwrap_or_default()
     }
 
-    pub(super) fn of_part(&self, part: Part) -> Workers {
+    pub(super) fn of_part(&self, part: TablePart) -> Workers {
         *lock(&self.parts).get(part)
     }
 
@@ -54,7 +54,7 @@ impl Placement {
         groups.dedup();
         let worker = |row: &Row| Workers::one(groups.partition_point(|group| *group < row.get::<_, i32>("groupid")));
         let of_part =
-            |part: Part| rows.iter().filter(|row| row.get::<_, i32>("part") == part.value()).map(worker).collect();
+            |part: TablePart| rows.iter().filter(|row| row.get::<_, i32>("part") == part.value()).map(worker).collect();
         *lock(&self.parts) = PerPart::new(of_part);
         *lock(&self.user_tables) = rows.iter().filter(|row| row.get("has_user_tables")).map(worker).collect();
         database.connections.bulkhead.set_workers(rows.iter().map(worker).collect());

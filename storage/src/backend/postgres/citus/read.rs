@@ -8,7 +8,7 @@ use gristmill_messages::ClusterIdentity;
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
-use super::layout::{Part, Place, lock_with, on_worker_of, with_pinned_shard};
+use super::layout::{Place, TablePart, lock_with, on_worker_of, with_pinned_shard};
 use super::placement::Placement;
 use crate::backend::postgres::batch::load::{self, MAX_LOADS};
 use crate::backend::postgres::batch::scan::{self, MAX_SCANS, Scan};
@@ -55,19 +55,19 @@ const LAST_ROWS: &str = "SELECT number, key, value
     ) AS page";
 
 pub(super) struct Loads<const LOCKS_ROWS: bool> {
-    pub(super) part: Part,
+    pub(super) part: TablePart,
     pub(super) placement: Arc<Placement>,
 }
 
 pub(super) struct Scans {
-    pub(super) part: Part,
+    pub(super) part: TablePart,
     pub(super) order: Order,
     pub(super) placement: Arc<Placement>,
 }
 
 /// Scans of the stored replies by time. A later scan finds what one misses, so they take no lock.
 pub(super) struct Answers {
-    pub(super) part: Part,
+    pub(super) part: TablePart,
     pub(super) placement: Arc<Placement>,
 }
 
@@ -172,7 +172,7 @@ pub(in crate::backend::postgres) async fn load_without_lock(
 /// Runs a statement whose last value is the part. The whole transaction is pipelined, so that no lock is held while
 /// this process stalls.
 async fn read(
-    part: Part,
+    part: TablePart,
     locks: BTreeSet<i32>,
     mut read: Statement,
     session: Session<'_>,
