@@ -58,7 +58,7 @@ fn is_serde_trait(name: &Ident) -> bool {
 }
 
 /// The type of a field.
-struct Part<'a> {
+struct FieldType<'a> {
     of: &'a Type,
     /// It is left out if it is `None`.
     is_optional: bool,
@@ -69,21 +69,21 @@ pub(crate) fn prove(item: DeriveInput) -> Result<TokenStream> {
     let DeriveInput { attrs, ident, mut generics, data, .. } = item;
     let options = Options::of(&attrs)?;
     // A variant with several fields is an array or an object within an object.
-    let (levels, parts) = match &data {
-        Data::Struct(data) => (1_usize, parts_of_fields(&data.fields, &options)?),
-        Data::Enum(data) => (2, parts_of_variants(data, &options)?),
+    let (levels, types) = match &data {
+        Data::Struct(data) => (1_usize, types_of_fields(&data.fields, &options)?),
+        Data::Enum(data) => (2, types_of_variants(data, &options)?),
         Data::Union(_) => return Err(Error::new_spanned(ident, "a union has no JSON")),
     };
-    if let Some(part) = parts.iter().find(|part| mentions(part.of.to_token_stream(), &ident)) {
+    if let Some(field) = types.iter().find(|field| mentions(field.of.to_token_stream(), &ident)) {
         let problem = "a #[gristmill::value] cannot contain itself, because decoding limits the nesting: derive \
                        `Serialize` and `Deserialize` instead";
-        return Err(Error::new_spanned(part.of, problem));
+        return Err(Error::new_spanned(field.of, problem));
     }
 
     let support = quote!(::gristmill::generated::structure);
     let is_generic = !generics.params.is_empty();
     let mut depths = Vec::new();
-    for Part { of, is_optional } in &parts {
+    for FieldType { of, is_optional } in &types {
         let name = Ident::new(if *is_optional { "Optional" } else { "Plain" }, of.span());
         let bound = quote_spanned!(of.span()=> ::gristmill::generated::structure::#name);
         depths.push(quote_spanned!(of.span()=> <#of as #bound>::DEPTH));
@@ -96,7 +96,7 @@ pub(crate) fn prove(item: DeriveInput) -> Result<TokenStream> {
     let evaluation = (!is_generic).then(|| quote!(let _ = <#ident as #support::Plain>::DEPTH;));
     // `Option::is_none` must not be the function of another type with that name.
     let option =
-        parts.iter().any(|it| it.is_optional).then(|| quote!(let _: Option<()> = ::core::option::Option::None;));
+        types.iter().any(|it| it.is_optional).then(|| quote!(let _: Option<()> = ::core::option::Option::None;));
     Ok(quote! {
         #[automatically_derived]
         #[allow(deprecated)]
@@ -108,21 +108,21 @@ pub(crate) fn prove(item: DeriveInput) -> Result<TokenStream> {
     })
 }
 
-fn parts_of_variants<'a>(data: &'a DataEnum, container: &Options) -> Result<Vec<Part<'a>>> {
+fn types_of_variants<'a>(data: &'a DataEnum, container: &Options) -> Result<Vec<FieldType<'a>>> {
     let mut names = Names::new(container.case);
-    let mut parts = Vec::new();
+    let mut types = Vec::new();
     for variant in &data.variants {
         let mut options = Options::of(&variant.attrs)?;
         names.add(&variant.ident, &options)?;
         options.case = options.case.max(container.case_of_fields);
-        parts.extend(parts_of_fields(&variant.fields, &options)?);
+        types.extend(types_of_fields(&variant.fields, &options)?);
     }
-    Ok(parts)
+    Ok(types)
 }
 
-fn parts_of_fields<'a>(fields: &'a Fields, container: &Options) -> Result<Vec<Part<'a>>> {
+fn types_of_fields<'a>(fields: &'a Fields, container: &Options) -> Result<Vec<FieldType<'a>>> {
     let mut names = Names::new(container.case);
-    let mut parts = Vec::new();
+    let mut types = Vec::new();
     for field in fields {
         let options = Options::of(&field.attrs)?;
         if let Some(ident) = &field.ident {
@@ -133,9 +133,9 @@ fn parts_of_fields<'a>(fields: &'a Fields, container: &Options) -> Result<Vec<Pa
                            it `#[serde(default)]` without a function";
             return Err(Error::new_spanned(&field.ty, problem));
         }
-        parts.push(Part { of: &field.ty, is_optional: options.skips_none });
+        types.push(FieldType { of: &field.ty, is_optional: options.skips_none });
     }
-    Ok(parts)
+    Ok(types)
 }
 
 /// Whether a type names `Self` or `name`, other than after a module's path.
