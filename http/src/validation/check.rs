@@ -41,19 +41,19 @@ pub(super) fn with_decoded(
 ) -> Result<Coverage, Violation> {
     let probe = Probe::new(sent, decoded, reencode);
     let mut check = Check::new(schema, Some(&probe));
-    check.part(Schema::ROOT, Part { value: sent, decoded, is_sent: true })?;
+    check.part(Schema::ROOT, RequestPart { value: sent, decoded, is_sent: true })?;
     Ok(check.coverage)
 }
 
 fn part_as_sent(schema: &Schema, id: NodeId, sent: Value<'_>) -> Option<Verdict> {
     let mut check = Check::new(schema, None);
-    let verdict = check.part(id, Part { value: sent, decoded: None, is_sent: true });
+    let verdict = check.part(id, RequestPart { value: sent, decoded: None, is_sent: true });
     (!check.needs_decoded).then_some(verdict)
 }
 
 /// A part of a request.
 #[derive(Clone, Copy)]
-struct Part<'a> {
+struct RequestPart<'a> {
     value: Value<'a>,
     /// What its type writes after decoding it.
     decoded: Option<Value<'a>>,
@@ -61,7 +61,7 @@ struct Part<'a> {
     is_sent: bool,
 }
 
-impl<'a> Part<'a> {
+impl<'a> RequestPart<'a> {
     const fn from_decoded(value: Value<'a>) -> Self {
         Self { value, decoded: Some(value), is_sent: false }
     }
@@ -87,7 +87,7 @@ impl<'a> Check<'a> {
         Self { schema, probe, coverage: Coverage::Complete, needs_decoded: false, has_other_type: false }
     }
 
-    fn part(&mut self, id: NodeId, mut part: Part<'_>) -> Verdict {
+    fn part(&mut self, id: NodeId, mut part: RequestPart<'_>) -> Verdict {
         // The check will be repeated with the decoded value.
         if self.needs_decoded && self.probe.is_none() {
             return Ok(());
@@ -97,12 +97,12 @@ impl<'a> Check<'a> {
         if !is_described(node, part.value) {
             self.needs_decoded = true;
             match part.decoded {
-                Some(decoded) if is_described(node, decoded) => part = Part::from_decoded(decoded),
+                Some(decoded) if is_described(node, decoded) => part = RequestPart::from_decoded(decoded),
                 _ => return self.undescribed(id, part),
             }
         }
         if part.is_sent && self.has_unpaired_items(node, part) {
-            part = part.decoded.map_or(part, Part::from_decoded);
+            part = part.decoded.map_or(part, RequestPart::from_decoded);
         }
 
         validate(&node.limits, part.value)?;
@@ -116,7 +116,7 @@ impl<'a> Check<'a> {
     }
 
     /// Checks the members of an object, the items of an array, or the number in a string.
-    fn contents(&mut self, node: &Node, part: Part<'_>) -> Verdict {
+    fn contents(&mut self, node: &Node, part: RequestPart<'_>) -> Verdict {
         match part.value {
             Value::Object(members) => {
                 self.properties(node, members, part)?;
@@ -135,7 +135,7 @@ impl<'a> Check<'a> {
     }
 
     /// Checks a part that the schema describes neither as sent nor as decoded.
-    fn undescribed(&self, id: NodeId, part: Part<'_>) -> Verdict {
+    fn undescribed(&self, id: NodeId, part: RequestPart<'_>) -> Verdict {
         let node = self.schema.node(id);
         let value = part.decoded.filter(|_| !passes(&node.types, part.value)).unwrap_or(part.value);
         if !passes(&node.types, value) {
@@ -158,26 +158,26 @@ impl<'a> Check<'a> {
     }
 
     /// Whether an item needs its decoded value, but a collection such as a set has moved that.
-    fn has_unpaired_items(&self, node: &Node, part: Part<'_>) -> bool {
+    fn has_unpaired_items(&self, node: &Node, part: RequestPart<'_>) -> bool {
         let Some(id) = node.items else { return false };
         let Value::Array(sent) = part.value else { return false };
         let Some(Value::Array(decoded)) = part.decoded else { return false };
         !keeps_positions(node, sent, decoded) && sent.iter().any(|item| part_as_sent(self.schema, id, item).is_none())
     }
 
-    fn items(&mut self, node: &Node, items: Array<'_>, part: Part<'_>) -> Verdict {
+    fn items(&mut self, node: &Node, items: Array<'_>, part: RequestPart<'_>) -> Verdict {
         let decoded = part.decoded.and_then(Value::as_array);
         let decoded = decoded.filter(|decoded| !part.is_sent || keeps_positions(node, items, *decoded));
         let mut decoded = decoded.map(Array::iter);
         for (index, value) in items.iter().enumerate() {
             let Some(id) = node.prefix_items.get(index).copied().or(node.items) else { break };
-            let item = Part { value, decoded: decoded.as_mut().and_then(Iterator::next), ..part };
+            let item = RequestPart { value, decoded: decoded.as_mut().and_then(Iterator::next), ..part };
             self.part(id, item).map_err(|violation| violation.in_item(index))?;
         }
         Ok(())
     }
 
-    fn properties(&mut self, node: &Node, members: Object<'_>, part: Part<'_>) -> Verdict {
+    fn properties(&mut self, node: &Node, members: Object<'_>, part: RequestPart<'_>) -> Verdict {
         let mut absent = Vec::new();
         for (name, id) in &node.properties {
             match members.get(name) {
@@ -203,7 +203,7 @@ impl<'a> Check<'a> {
         &mut self,
         mut absent: Vec<(&str, NodeId)>,
         mut unknown: impl Iterator<Item = Value<'v>>,
-        part: Part<'_>,
+        part: RequestPart<'_>,
     ) -> Verdict {
         self.needs_decoded = true;
         absent.retain(|(name, id)| part.decoded_member(name).is_some_and(|value| !self.is_default(*id, value)));
@@ -217,7 +217,7 @@ impl<'a> Check<'a> {
         }
         for (name, id) in absent {
             let Some(decoded) = part.decoded_member(name) else { continue };
-            self.part(id, Part::from_decoded(decoded)).map_err(|violation| violation.in_member(name))?;
+            self.part(id, RequestPart::from_decoded(decoded)).map_err(|violation| violation.in_member(name))?;
         }
         Ok(())
     }
@@ -227,7 +227,7 @@ impl<'a> Check<'a> {
         node: &Node,
         name: &str,
         unknown: impl Iterator<Item = Value<'v>>,
-        part: Part<'_>,
+        part: RequestPart<'_>,
     ) -> Verdict {
         let id = node.properties.get(name).copied();
         let schema = self.schema;
@@ -251,7 +251,7 @@ impl<'a> Check<'a> {
     }
 
     /// Checks the entries of a map, and the unknown fields of a struct that denies them.
-    fn other_members(&mut self, node: &Node, members: Object<'_>, part: Part<'_>) -> Verdict {
+    fn other_members(&mut self, node: &Node, members: Object<'_>, part: RequestPart<'_>) -> Verdict {
         if node.other_properties.is_none() && node.pattern_properties.is_empty() && !node.is_closed {
             return Ok(());
         }
@@ -270,7 +270,7 @@ impl<'a> Check<'a> {
             } else if !is_map && part.decoded_member(key).is_some() {
                 self.coverage = Coverage::Partial;
             } else if is_map || part.is_sent {
-                self.entry(node, key, Part { value, decoded: part.decoded_member(key), ..part })?;
+                self.entry(node, key, RequestPart { value, decoded: part.decoded_member(key), ..part })?;
             }
         }
 
@@ -280,14 +280,14 @@ impl<'a> Check<'a> {
         {
             for (key, value) in decoded.iter() {
                 if !members.contains_key(key) && !declares(schema, node, key) {
-                    self.entry(node, key, Part::from_decoded(value))?;
+                    self.entry(node, key, RequestPart::from_decoded(value))?;
                 }
             }
         }
         Ok(())
     }
 
-    fn entry(&mut self, node: &Node, key: &str, value: Part<'_>) -> Verdict {
+    fn entry(&mut self, node: &Node, key: &str, value: RequestPart<'_>) -> Verdict {
         let matching = node.pattern_properties.iter().filter(|(pattern, _)| passes(pattern, Value::String(key)));
         let mut ids: Vec<_> = matching.map(|(_, id)| *id).collect();
         if ids.is_empty() {
@@ -303,8 +303,8 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
-    fn member(&mut self, id: NodeId, name: &str, value: Value<'_>, object: Part<'_>) -> Verdict {
-        let member = Part { value, decoded: object.decoded_member(name), ..object };
+    fn member(&mut self, id: NodeId, name: &str, value: Value<'_>, object: RequestPart<'_>) -> Verdict {
+        let member = RequestPart { value, decoded: object.decoded_member(name), ..object };
         self.part(id, member).map_err(|violation| violation.in_member(name))
     }
 
@@ -314,7 +314,7 @@ impl<'a> Check<'a> {
     }
 
     /// Checks the cases that fit best. The decoded value shows which variant serde has chosen.
-    fn any_of(&mut self, cases: &[NodeId], part: Part<'_>) -> Verdict {
+    fn any_of(&mut self, cases: &[NodeId], part: RequestPart<'_>) -> Verdict {
         if cases.is_empty() {
             return Ok(());
         }
@@ -337,7 +337,7 @@ impl<'a> Check<'a> {
     }
 
     /// Checks an object that has the constants of no variant.
-    fn other_tag(&mut self, variants: &[NodeId], tag: &str, part: Part<'_>) -> Verdict {
+    fn other_tag(&mut self, variants: &[NodeId], tag: &str, part: RequestPart<'_>) -> Verdict {
         // The variant with `serde(other)` has another tag than the one that was sent.
         if part.value.get(tag) != part.decoded_member(tag) {
             return Ok(());
@@ -353,7 +353,7 @@ impl<'a> Check<'a> {
     }
 
     /// Whether the type has read an object that has no key in common with any of the variants.
-    fn has_only_unlisted_keys(&self, variants: &[NodeId], part: Part<'_>) -> bool {
+    fn has_only_unlisted_keys(&self, variants: &[NodeId], part: RequestPart<'_>) -> bool {
         let Some(sent) = part.value.as_object() else { return false };
         let Some(Value::Object(decoded)) = part.decoded else { return false };
         let is_listed = |key: &str| variants.iter().any(|id| declares(self.schema, self.schema.node(*id), key));
@@ -361,7 +361,7 @@ impl<'a> Check<'a> {
     }
 
     /// The variants of an untagged enum may differ only in the types of their fields.
-    fn best_verdict(&mut self, candidates: &[NodeId], part: Part<'_>) -> Verdict {
+    fn best_verdict(&mut self, candidates: &[NodeId], part: RequestPart<'_>) -> Verdict {
         struct Checked {
             has_other_type: bool,
             verdict: Verdict,
@@ -387,7 +387,7 @@ impl<'a> Check<'a> {
 
     /// Leaves out the variants that cannot have written the decoded object. One with fewer fields would accept what
     /// the chosen variant forbids, and entering both takes exponential time in a recursive type.
-    fn chosen(&mut self, candidates: &[NodeId], part: Part<'_>) -> Vec<NodeId> {
+    fn chosen(&mut self, candidates: &[NodeId], part: RequestPart<'_>) -> Vec<NodeId> {
         if candidates.len() == 1 || !part.value.is_object() {
             return candidates.into();
         }
@@ -398,7 +398,7 @@ impl<'a> Check<'a> {
         if chosen.is_empty() { candidates.into() } else { chosen }
     }
 
-    fn at_most_one(&self, cases: &[NodeId], part: Part<'_>) -> Verdict {
+    fn at_most_one(&self, cases: &[NodeId], part: RequestPart<'_>) -> Verdict {
         let candidates = self.fitting(cases, part.value, Fit::Fields);
         let is_valid = |id: &&NodeId| matches!(part_as_sent(self.schema, **id, part.value), Some(Ok(())));
         if part.is_sent && candidates.len() > 1 && candidates.iter().filter(is_valid).count() > 1 {
