@@ -69,7 +69,7 @@ use self::citus::Citus;
 use self::connect::Connector;
 use self::connect::password::PasswordSource;
 use self::control::Control;
-use self::database::Database;
+use self::database::{Database, Scope};
 use self::engine::Engine;
 use self::pool::ConnectionPool;
 use self::recovery::Recovery;
@@ -326,7 +326,7 @@ impl PostgresStorage {
         if let Tables::Citus(citus) = &*self.tables {
             citus.await_visibility().await?;
         }
-        self.database.read(text, values).await
+        self.database.read(Scope::Shards, text, values).await
     }
 
     async fn refresh_placement(&self) -> Result<(), StorageError> {
@@ -561,7 +561,7 @@ impl GrainStorage for PostgresStorage {
         const LIST: &str =
             "SELECT method, version, due, period FROM gristmill_reminders WHERE kind = $1 AND identity = $2";
         Box::pin(async move {
-            let rows = self.database.read(LIST, vec![text(&grain.kind), text(&grain.identity)]).await?;
+            let rows = self.database.read(Scope::Local, LIST, vec![text(&grain.kind), text(&grain.identity)]).await?;
             Ok(rows.iter().map(reminder).collect())
         })
     }
@@ -601,9 +601,9 @@ impl GrainStorage for PostgresStorage {
                     let exists = self.reminders(grain).await?.iter().any(|stored| stored.method == method);
                     if exists { Err(StorageError::StaleWriter) } else { Ok(()) }
                 }
-                (None, Some(_)) => self.database.change(INSERT, 0, values).await,
-                (Some(_), None) => self.database.change(DELETE, 0, values).await,
-                (Some(_), Some(_)) => self.database.change(UPDATE, 0, values).await,
+                (None, Some(_)) => self.database.change(Scope::Local, INSERT, 0, values).await,
+                (Some(_), None) => self.database.change(Scope::Local, DELETE, 0, values).await,
+                (Some(_), Some(_)) => self.database.change(Scope::Local, UPDATE, 0, values).await,
             }
         })
     }
@@ -620,7 +620,7 @@ impl GrainStorage for PostgresStorage {
             RETURNING all_of_them.kind, all_of_them.identity, all_of_them.method, version, due, period";
         Box::pin(async move {
             let values = [now, again, clamp_limit(limit)].map(number).into();
-            let rows = self.database.run(Statement::write(TAKE, values, 0)).await?.rows;
+            let rows = self.database.execute(Scope::Local, Statement::write(TAKE, values, 0)).await?.rows;
             Ok(rows.iter().map(|row| (identity(row), reminder(row))).collect())
         })
     }
@@ -754,7 +754,7 @@ impl GrainStorage for PostgresStorage {
             if !self.has_rows() {
                 return Err(StorageError::NoTurns);
             }
-            let rows = self.database.read_and_lock(RAISE, vec![number(at_least)]).await?;
+            let rows = self.database.read_and_lock(Scope::Local, RAISE, vec![number(at_least)]).await?;
             Ok(rows.first().map_or(0, |row| row.get::<_, i64>(0).cast_unsigned()))
         })
     }

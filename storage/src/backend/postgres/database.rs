@@ -10,13 +10,13 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::Row;
 
-use super::compartment::Compartment;
+use super::compartment::{Compartment, Workers};
 use super::failure::{Failure, Fault, Suspicion};
 use super::pool::abandoned::CHECK_INTERVAL;
 use super::pool::bulkhead::Demand;
 use super::pool::{Checkout, ConnectionPool};
 use super::round_trip::RoundTrip;
-use super::statement::{Access, Statement, Values, Work};
+use super::statement::{Access, Session, Statement, StatementOutput, Values, Work};
 use crate::caller::budget::Budget;
 use crate::error::StorageError;
 
@@ -31,6 +31,20 @@ pub(super) struct Database {
     /// Wakes the task of [`recovery`](super::recovery).
     pub(super) check_requested: Arc<Notify>,
     pub(super) round_trip: Mutex<RoundTrip>,
+}
+
+/// The servers that a statement needs on Citus, which decide its compartment. It has no effect on a single server.
+#[derive(Clone, Copy)]
+pub(super) enum Scope {
+    /// Only the connected server, for its catalog, the reminders or the sequence. It bypasses the bulkhead.
+    Local,
+    /// The shards of `gristmill_state` or `gristmill_rows`, so any worker may delay it.
+    Shards,
+}
+
+struct ScopedStatement {
+    scope: Scope,
+    statement: Statement,
 }
 
 impl Database {
@@ -77,29 +91,45 @@ impl Database {
         }
     }
 
-    pub(super) async fn read(self: &Arc<Self>, text: &'static str, values: Values) -> Result<Vec<Row>, StorageError> {
-        Ok(self.run(Statement::read(text, values)).await?.rows)
+    /// Runs a statement as a transaction of its own.
+    pub(super) async fn execute(
+        self: &Arc<Self>,
+        scope: Scope,
+        statement: Statement,
+    ) -> Result<StatementOutput, StorageError> {
+        self.run(ScopedStatement { scope, statement }).await
+    }
+
+    pub(super) async fn read(
+        self: &Arc<Self>,
+        scope: Scope,
+        text: &'static str,
+        values: Values,
+    ) -> Result<Vec<Row>, StorageError> {
+        Ok(self.execute(scope, Statement::read(text, values)).await?.rows)
     }
 
     /// Runs an idempotent statement that locks rows or sets a sequence.
     pub(super) async fn read_and_lock(
         self: &Arc<Self>,
+        scope: Scope,
         text: &'static str,
         values: Values,
     ) -> Result<Vec<Row>, StorageError> {
         let mut statement = Statement::read(text, values);
         statement.access = Access::IdempotentWrite;
-        Ok(self.run(statement).await?.rows)
+        Ok(self.execute(scope, statement).await?.rows)
     }
 
     /// Runs a conditional write. Fails with [`StorageError::StaleWriter`] if it changes no row.
     pub(super) async fn change(
         self: &Arc<Self>,
+        scope: Scope,
         text: &'static str,
         size: usize,
         values: Values,
     ) -> Result<(), StorageError> {
-        let output = self.run(Statement::write(text, values, size)).await?;
+        let output = self.execute(scope, Statement::write(text, values, size)).await?;
         if output.affected == 0 { Err(StorageError::StaleWriter) } else { Ok(()) }
     }
 
@@ -129,6 +159,25 @@ impl Database {
             self.check_requested.notify_one();
         }
         response.map_err(|failure| failure.fault)
+    }
+}
+
+impl Work for ScopedStatement {
+    type Response = StatementOutput;
+
+    fn access(&self) -> Access {
+        self.statement.access
+    }
+
+    fn compartment(&self) -> Compartment {
+        match self.scope {
+            Scope::Local => Compartment::default(),
+            Scope::Shards => Compartment::on(Workers::ALL),
+        }
+    }
+
+    fn run(&self, session: Session<'_>) -> impl Future<Output = Result<StatementOutput, Failure>> + Send {
+        self.statement.run(session)
     }
 }
 

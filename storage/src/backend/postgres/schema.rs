@@ -14,8 +14,7 @@ use gristmill_messages::logging;
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
-use super::database::Database;
-use super::statement::Statement;
+use super::database::{Database, Scope};
 use super::user_sql::session::Script;
 use crate::error::StorageError;
 
@@ -185,14 +184,15 @@ fn check_creation(found: &Row) -> Result<(), String> {
 /// Returns the warning as [`StorageError::Invalid`] if no grain can be loaded or none can be saved.
 pub(super) async fn check_privileges(database: &Arc<Database>, has_rows: bool) -> Result<Option<String>, StorageError> {
     let values = vec![(Box::new(has_rows) as _, Type::BOOL)];
-    let rows = database.run(Statement::read(MISSING_PRIVILEGES, values)).await?.rows;
+    let rows = database.read(Scope::Local, MISSING_PRIVILEGES, values).await?;
     let grants = rows.iter().map(|row| row.get::<_, String>(0)).reduce(|all, next| all + "; " + &next);
     let Some(grants) = grants else { return Ok(None) };
     let problem = format!("the database user lacks privileges, so calls fail. As the owner, run: {grants}");
     if rows.iter().any(|row| row.get(1)) { Err(StorageError::Invalid(problem)) } else { Ok(Some(problem)) }
 }
 
+/// Reads a row from the server's catalog or settings.
 pub(super) async fn read_one(database: &Arc<Database>, text: &'static str) -> Result<Row, StorageError> {
-    let mut rows = database.run(Statement::read(text, Vec::new())).await?.rows;
+    let mut rows = database.read(Scope::Local, text, Vec::new()).await?;
     rows.pop().ok_or_else(|| StorageError::Failed("the database returned no result".into()))
 }

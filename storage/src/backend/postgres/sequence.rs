@@ -12,7 +12,7 @@ use gristmill_messages::logging;
 use tokio_postgres::Row;
 use tokio_postgres::types::{ToSql, Type};
 
-use super::database::Database;
+use super::database::{Database, Scope};
 use super::{bytes, number};
 use crate::backend::listing::inbox_and_number;
 use crate::error::StorageError;
@@ -82,7 +82,7 @@ impl Sequence {
     pub(super) async fn repair(&self, database: &Arc<Database>) -> Result<(), StorageError> {
         // Numbers that are drawn after the sequence was read must not count.
         let known = self.highest.load(Ordering::Relaxed);
-        let found = database.read(FIND, Vec::new()).await?.pop();
+        let found = database.read(Scope::Local, FIND, Vec::new()).await?.pop();
         self.is_readable.store(found.is_some(), Ordering::Relaxed);
         let Some(found) = found else { return Ok(()) };
         self.record(last(&found));
@@ -111,7 +111,9 @@ async fn highest_stored(database: &Arc<Database>) -> Result<u64, StorageError> {
     let mut end = inboxes.end.to_vec();
     let mut highest = 0;
     loop {
-        let page = database.read(LAST_KEYS, vec![bytes(&inboxes.start), bytes(&end), number(SCAN_BATCH)]).await?;
+        let page = database
+            .read(Scope::Shards, LAST_KEYS, vec![bytes(&inboxes.start), bytes(&end), number(SCAN_BATCH)])
+            .await?;
         for row in &page {
             let key: &[u8] = row.get(0);
             let (inbox, stored) = inbox_and_number(key);
@@ -126,7 +128,7 @@ async fn highest_stored(database: &Arc<Database>) -> Result<u64, StorageError> {
 
 /// Advances the sequence to at least `target`. Returns the remedy if the user may not.
 async fn advance(database: &Arc<Database>, target: u64) -> Result<Option<String>, StorageError> {
-    let found = database.read(FIND, Vec::new()).await?.pop();
+    let found = database.read(Scope::Local, FIND, Vec::new()).await?.pop();
     let Some(found) = found.filter(|found| last(found) < target) else { return Ok(None) };
     let name: &str = found.get("name");
     let remedy = format!(
@@ -137,13 +139,13 @@ async fn advance(database: &Arc<Database>, target: u64) -> Result<Option<String>
         return Ok(Some(remedy));
     }
     // A sequence that was restarted has no last value, wherever it stands.
-    let mut reached = database.read_and_lock(DRAW, vec![number(1)]).await?.first().map_or(0, last);
+    let mut reached = database.read_and_lock(Scope::Local, DRAW, vec![number(1)]).await?.first().map_or(0, last);
     while reached < target {
         let missing = target - reached;
         let rows = if missing > DRAW_BATCH && found.get("may_set") {
-            database.read_and_lock(SET, vec![number(target), number(DRAW_BATCH)]).await?
+            database.read_and_lock(Scope::Local, SET, vec![number(target), number(DRAW_BATCH)]).await?
         } else if missing <= MAX_DRAWN {
-            database.read_and_lock(DRAW, vec![number(missing.min(DRAW_BATCH))]).await?
+            database.read_and_lock(Scope::Local, DRAW, vec![number(missing.min(DRAW_BATCH))]).await?
         } else {
             return Ok(Some(remedy));
         };

@@ -19,13 +19,13 @@ use super::batch::load::{self, Load, Loads, record};
 use super::batch::scan::{self, Scans};
 use super::batch::sql_commit::SqlCommits;
 use super::batch::{Batcher, Batching as _};
-use super::database::Database;
+use super::database::{Database, Scope};
 use super::failure::{Failure, Fault};
 use super::schema::optional::OptionalObjects;
 use super::sequence::Sequence;
 use super::sharing::SqlTransactions;
 use super::snapshots::SnapshotMonitor;
-use super::statement::{Session, Statement, Work as _};
+use super::statement::{Session, Statement};
 use super::{number, schema, text};
 use crate::commit::{Commit, NewState, Order, Record, StateChange};
 use crate::error::StorageError;
@@ -92,8 +92,8 @@ impl Single {
             LEFT JOIN LATERAL (SELECT * FROM gristmill_state WHERE kind = $1 AND identity = name LIMIT 1) AS found
             ON TRUE ORDER BY number";
         let values = || vec![text(kind), (Box::new(names.to_vec()), Type::TEXT_ARRAY)];
-        self.database.read_and_lock(AWAIT_COMMITS, values()).await?;
-        Ok(self.database.read(LOAD, values()).await?.iter().map(record).collect())
+        self.database.read_and_lock(Scope::Shards, AWAIT_COMMITS, values()).await?;
+        Ok(self.database.read(Scope::Shards, LOAD, values()).await?.iter().map(record).collect())
     }
 
     /// A write first locks its row with `NOWAIT`. While another session holds that lock, the grain keeps retrying, but
@@ -135,7 +135,7 @@ impl Single {
             return match old {
                 Some(old) => {
                     values.push(number(old));
-                    self.database.change(DELETE, 0, values).await
+                    self.database.change(Scope::Shards, DELETE, 0, values).await
                 }
                 None if self.load(grain).await?.is_some() => Err(StorageError::StaleWriter),
                 None => Ok(()),
@@ -151,9 +151,9 @@ impl Single {
         match old {
             Some(old) => {
                 values.push(number(old));
-                self.database.change(UPDATE, size, values).await
+                self.database.change(Scope::Shards, UPDATE, size, values).await
             }
-            None => self.database.change(INSERT, size, values).await,
+            None => self.database.change(Scope::Shards, INSERT, size, values).await,
         }
     }
 

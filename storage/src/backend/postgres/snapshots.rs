@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_postgres::Row;
 
-use super::database::Database;
+use super::database::{Database, Scope};
 use super::statement::Statement;
 use crate::sync::lock;
 
@@ -155,7 +155,7 @@ impl SnapshotMonitor {
 
     /// Returns the last sequence number, and the row that begins with it.
     async fn read(&self, text: &'static str) -> Option<(u64, Row)> {
-        let result = self.database.run(Statement::read(text, Vec::new()).prepared()).await;
+        let result = self.database.execute(Scope::Local, Statement::read(text, Vec::new()).prepared()).await;
         let row = match result {
             Ok(mut output) => output.rows.pop()?,
             Err(error) => {

@@ -13,7 +13,7 @@ use gristmill_messages::logging;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error, Row, RowStream, Statement as Prepared};
 
-use super::compartment::{Compartment, Workers};
+use super::compartment::Compartment;
 use super::connect::direct::configure_if_direct;
 use super::failure::{Failure, Fault, with_timeout};
 use super::silence::{MAX_UNDECLARED_TIMEOUT, declare_timeout};
@@ -119,6 +119,19 @@ impl Statement {
         RESPONSE_TIMEOUT + Duration::from_secs((size >> 20) as u64)
     }
 
+    pub(super) async fn run(&self, session: Session<'_>) -> Result<StatementOutput, Failure> {
+        let limit = Self::timeout(self.size);
+        let declared = (limit > MAX_UNDECLARED_TIMEOUT).then(|| declare_timeout(session.comment, limit));
+        let session = declared.as_deref().map_or(session, |comment| Session { comment, cache: None, ..session });
+        let prepared = self.prepare(session).await?;
+
+        let failure = if self.access == Access::Write { Failure::from } else { Failure::without_changes };
+        let mut rows = pin!(with_timeout(limit, self.send(session, prepared)).await?.map_err(failure)?);
+        let limit = if self.access == Access::Write { limit } else { TRANSFER_TIMEOUT };
+        let all = with_timeout(limit, rows.as_mut().try_collect()).await?.map_err(failure)?;
+        Ok(StatementOutput { rows: all, affected: rows.rows_affected().unwrap_or_default() })
+    }
+
     /// Returns the prepared statement, if there is to be one.
     pub(super) async fn prepare(&self, session: Session<'_>) -> Result<Option<Prepared>, Failure> {
         if !self.is_prepared {
@@ -171,34 +184,6 @@ impl Session<'_> {
     /// Returns whether the connection is known to lead to one server process, so that statements can be prepared.
     pub(super) fn is_direct(self) -> bool {
         self.cache.and_then(|cache| cache.is_direct.get()) == Some(&true)
-    }
-}
-
-impl Work for Statement {
-    type Response = StatementOutput;
-
-    fn access(&self) -> Access {
-        self.access
-    }
-
-    /// Searches the text for the two tables that Citus keeps on its workers. A statement that names them in another
-    /// way bypasses the bulkhead.
-    fn compartment(&self) -> Compartment {
-        let reads_shards = ["FROM gristmill_state", "FROM gristmill_rows"].iter().any(|it| self.text.contains(it));
-        if reads_shards { Compartment::on(Workers::ALL) } else { Compartment::default() }
-    }
-
-    async fn run(&self, session: Session<'_>) -> Result<StatementOutput, Failure> {
-        let limit = Self::timeout(self.size);
-        let declared = (limit > MAX_UNDECLARED_TIMEOUT).then(|| declare_timeout(session.comment, limit));
-        let session = declared.as_deref().map_or(session, |comment| Session { comment, cache: None, ..session });
-        let prepared = self.prepare(session).await?;
-
-        let failure = if self.access == Access::Write { Failure::from } else { Failure::without_changes };
-        let mut rows = pin!(with_timeout(limit, self.send(session, prepared)).await?.map_err(failure)?);
-        let limit = if self.access == Access::Write { limit } else { TRANSFER_TIMEOUT };
-        let all = with_timeout(limit, rows.as_mut().try_collect()).await?.map_err(failure)?;
-        Ok(StatementOutput { rows: all, affected: rows.rows_affected().unwrap_or_default() })
     }
 }
 

@@ -17,7 +17,7 @@ use crate::backend::postgres::failure::{Failure, Fault};
 use crate::backend::postgres::schema::optional::OptionalObjects;
 use crate::backend::postgres::sequence::{Sequence, unless_behind};
 use crate::backend::postgres::snapshots::SnapshotMonitor;
-use crate::backend::postgres::statement::{Access, Session, Statement, Values, Work as _};
+use crate::backend::postgres::statement::{Access, Session, Statement, Values};
 use crate::backend::postgres::user_sql::{Dialect, POSTGRES};
 use crate::commit::{NewState, Record, RowChange, StateChange};
 

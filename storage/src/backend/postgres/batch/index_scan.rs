@@ -5,7 +5,7 @@ use gristmill_core::transaction::{IndexScan, Rows, keys};
 use super::{Batching, scan, share};
 use crate::backend::postgres::failure::Failure;
 use crate::backend::postgres::index;
-use crate::backend::postgres::statement::{Access, Session, Work as _};
+use crate::backend::postgres::statement::{Access, Session};
 
 /// Two for each slot.
 const MAX_SCANS: usize = 2 * keys::SLOTS as usize;

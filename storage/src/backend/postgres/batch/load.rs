@@ -12,7 +12,7 @@ use super::text_array::TextArray;
 use super::{Batching, share};
 use crate::backend::postgres::failure::Failure;
 use crate::backend::postgres::schema::optional::OptionalObjects;
-use crate::backend::postgres::statement::{Access, Session, Statement, Values, Work as _};
+use crate::backend::postgres::statement::{Access, Session, Statement, Values};
 use crate::commit::Record;
 
 /// Fewer than for other requests, because a response may be large.

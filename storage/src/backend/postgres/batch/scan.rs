@@ -8,10 +8,10 @@ use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
 use super::{Batching, share};
-use crate::backend::postgres::database::Database;
+use crate::backend::postgres::database::{Database, Scope};
 use crate::backend::postgres::failure::Failure;
 use crate::backend::postgres::schema::optional::OptionalObjects;
-use crate::backend::postgres::statement::{Access, Session, Statement, Values, Work as _};
+use crate::backend::postgres::statement::{Access, Session, Statement, Values};
 use crate::backend::postgres::{bytes, clamp_limit, key_and_value, number};
 use crate::commit::Order;
 use crate::error::StorageError;
@@ -69,7 +69,7 @@ pub(in crate::backend::postgres) async fn alone(
     const FIRST: &str = "SELECT key, value FROM gristmill_rows WHERE key >= $1 AND key < $2 ORDER BY key LIMIT $3";
     const LAST: &str = "SELECT key, value FROM gristmill_rows WHERE key >= $1 AND key < $2 ORDER BY key DESC LIMIT $3";
     let values = vec![bytes(keys.start), bytes(keys.end), number(clamp_limit(limit))];
-    let rows = database.read(if order == Order::Ascending { FIRST } else { LAST }, values).await?;
+    let rows = database.read(Scope::Shards, if order == Order::Ascending { FIRST } else { LAST }, values).await?;
     Ok(rows.iter().map(key_and_value).collect())
 }
 

@@ -12,9 +12,9 @@ use tokio_postgres::types::Type;
 use super::layout::{VALUES, on_worker_of};
 use crate::backend::postgres::batch::Batching;
 use crate::backend::postgres::compartment::{Compartment, Workers};
-use crate::backend::postgres::database::Database;
+use crate::backend::postgres::database::{Database, Scope};
 use crate::backend::postgres::failure::{Failure, Fault};
-use crate::backend::postgres::statement::{Access, Session, Statement, Work as _};
+use crate::backend::postgres::statement::{Access, Session, Statement};
 use crate::error::StorageError;
 
 /// After this time the connection is released, and the barrier begins again.
@@ -94,7 +94,13 @@ async fn pass(workers: Statement, session: Session<'_>) -> Result<(), Failure> {
 
 /// Returns the value of a part on each worker that has any, with the worker's address.
 pub(super) async fn workers(database: &Arc<Database>) -> Result<Vec<(i32, String)>, StorageError> {
-    Ok(database.run(list_workers(WORKERS)).await?.rows.iter().map(|row| (row.get(0), row.get(1))).collect())
+    Ok(database
+        .execute(Scope::Local, list_workers(WORKERS))
+        .await?
+        .rows
+        .iter()
+        .map(|row| (row.get(0), row.get(1)))
+        .collect())
 }
 
 fn list_workers(text: &'static str) -> Statement {

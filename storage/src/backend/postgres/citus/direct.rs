@@ -21,7 +21,7 @@ use tokio_postgres::types::Type;
 use self::checks::{CHECK_TIMEOUT, Unfit, check_identity, check_reach};
 use super::layout::{PerPart, TablePart, VALUES};
 use crate::backend::postgres::connect::Connector;
-use crate::backend::postgres::database::Database;
+use crate::backend::postgres::database::{Database, Scope};
 use crate::backend::postgres::recovery::terminate_silent_sessions;
 use crate::backend::postgres::worker_pool::WorkerPool;
 use crate::error::StorageError;
@@ -89,7 +89,8 @@ impl Direct {
 
     async fn refresh(&self) -> Result<(), StorageError> {
         let expiry = Instant::now() + LIFETIME;
-        let rows = self.coordinator.read(WORKERS, vec![(Box::new(VALUES.to_vec()), Type::INT4_ARRAY)]).await?;
+        let rows =
+            self.coordinator.read(Scope::Local, WORKERS, vec![(Box::new(VALUES.to_vec()), Type::INT4_ARRAY)]).await?;
         let workers = self.route_to(&rows);
 
         let identify = |worker| check_identity(worker, &self.coordinator, &self.schema);

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use tokio_postgres::types::Type;
 
-use crate::backend::postgres::database::Database;
+use crate::backend::postgres::database::{Database, Scope};
 use crate::backend::postgres::failure::Failure;
 use crate::backend::postgres::sequence::{Sequence, unless_behind};
-use crate::backend::postgres::statement::{Session, Statement, Values, Work as _};
+use crate::backend::postgres::statement::{Session, Statement, Values};
 use crate::caller::Caller;
 use crate::error::StorageError;
 
@@ -34,7 +34,7 @@ pub(super) async fn draw(
     let rows = if session.is_worker {
         // Meanwhile the batch holds a connection, and the deadlines of its requests are not enforced.
         let caller = Caller { deadline: Some(Instant::now() + Statement::timeout(0)), ..Caller::default() };
-        caller.scope(coordinator.read_and_lock(DRAW, values)).await.map_err(as_unavailable)?
+        caller.scope(coordinator.read_and_lock(Scope::Local, DRAW, values)).await.map_err(as_unavailable)?
     } else {
         Statement::read(DRAW, values).run(session).await?.rows
     };

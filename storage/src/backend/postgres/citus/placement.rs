@@ -9,7 +9,7 @@ use tokio_postgres::types::Type;
 use super::direct::Direct;
 use super::layout::{PerPart, TablePart, VALUES};
 use crate::backend::postgres::compartment::Workers;
-use crate::backend::postgres::database::Database;
+use crate::backend::postgres::database::{Database, Scope};
 use crate::backend::postgres::worker_pool::WorkerPool;
 use crate::error::StorageError;
 use crate::sync::lock;
@@ -49,7 +49,7 @@ impl Placement {
     }
 
     pub(super) async fn refresh(&self, database: &Arc<Database>) -> Result<(), StorageError> {
-        let rows = database.read(PLACEMENTS, vec![(Box::new(VALUES.to_vec()), Type::INT4_ARRAY)]).await?;
+        let rows = database.read(Scope::Local, PLACEMENTS, vec![(Box::new(VALUES.to_vec()), Type::INT4_ARRAY)]).await?;
         let mut groups: Vec<i32> = rows.iter().map(|row| row.get("groupid")).collect();
         groups.dedup();
         let worker = |row: &Row| Workers::one(groups.partition_point(|group| *group < row.get::<_, i32>("groupid")));

@@ -17,7 +17,7 @@ use crate::backend::postgres::compartment::Compartment;
 use crate::backend::postgres::failure::{Failure, with_timeout};
 use crate::backend::postgres::key_and_value;
 use crate::backend::postgres::silence::{declare_locks, transaction_settings};
-use crate::backend::postgres::statement::{Access, Session, Statement, TRANSFER_TIMEOUT, Work as _};
+use crate::backend::postgres::statement::{Access, Session, Statement, TRANSFER_TIMEOUT};
 use crate::backend::postgres::worker_pool::WorkerPool;
 use crate::commit::{Order, Record};
 

@@ -10,7 +10,7 @@ use tokio_postgres::types::Type;
 
 use super::barrier::workers;
 use super::layout::on_worker_of;
-use crate::backend::postgres::database::Database;
+use crate::backend::postgres::database::{Database, Scope};
 use crate::backend::postgres::index::ANSWERED;
 use crate::backend::postgres::schema::{self, read_one};
 use crate::error::StorageError;
@@ -202,7 +202,7 @@ pub(in crate::backend::postgres) async fn check_ordinary(
 /// each that has a commit which Citus does not recover.
 pub(in crate::backend::postgres) async fn check_workers(database: &Arc<Database>) -> Result<Vec<String>, StorageError> {
     let check = async |(part, worker): (i32, String)| {
-        let rows = database.read(WORKER, vec![(Box::new(part), Type::INT4)]);
+        let rows = database.read(Scope::Shards, WORKER, vec![(Box::new(part), Type::INT4)]);
         match timeout(WORKER_TIMEOUT, rows).await {
             Ok(Ok(rows)) => rows.iter().flat_map(|row| worker_warnings(&worker, row)).collect(),
             Ok(Err(_)) | Err(_) => vec![format!(

@@ -10,9 +10,8 @@ use tokio_postgres::types::Type;
 
 use super::functions::{BASIC, Function, LOAD_WITH_ROWS};
 use super::read_one;
-use crate::backend::postgres::database::Database;
+use crate::backend::postgres::database::{Database, Scope};
 use crate::backend::postgres::index::{ANSWERED, Index, QUEUED};
-use crate::backend::postgres::statement::Statement;
 use crate::backend::postgres::user_sql::session::Script;
 use crate::error::StorageError;
 
@@ -149,7 +148,7 @@ impl OptionalObjects {
 
 async fn find(database: &Arc<Database>) -> Result<Row, StorageError> {
     let names = Vec::from_iter(all_functions().map(|(name, _)| name));
-    let mut rows = database.run(Statement::read(FIND, vec![(Box::new(names), Type::TEXT_ARRAY)])).await?.rows;
+    let mut rows = database.read(Scope::Local, FIND, vec![(Box::new(names), Type::TEXT_ARRAY)]).await?;
     rows.pop().ok_or_else(|| StorageError::Failed("the database returned no result".into()))
 }
 

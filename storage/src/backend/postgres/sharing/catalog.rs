@@ -13,7 +13,7 @@ use tokio_postgres::types::{FromSql, Oid, Type};
 
 use super::text::Names;
 use crate::backend::postgres::failure::{Failure, error_chain};
-use crate::backend::postgres::statement::{Session, Statement, Values, Work as _};
+use crate::backend::postgres::statement::{Session, Statement, Values};
 use crate::error::StorageError;
 
 /// Pairs each `word` of a statement with each `schema` in which it may name an object: those in the search path, and

@@ -9,7 +9,7 @@ use tokio_postgres::types::Type;
 use super::Worker;
 use crate::backend::postgres::citus::layout::on_worker_of;
 use crate::backend::postgres::citus::setup::check_recovery;
-use crate::backend::postgres::database::Database;
+use crate::backend::postgres::database::{Database, Scope};
 use crate::backend::postgres::failure::{Failure, Fault};
 use crate::backend::postgres::schema;
 use crate::backend::postgres::statement::{Access, Session, Statement, Work};
@@ -59,7 +59,7 @@ pub(super) async fn check_identity(
     }
     let database = &worker.pool.database;
     let read = async {
-        let own = database.read(OWN_IDENTITY, Vec::new()).await?.pop();
+        let own = database.read(Scope::Local, OWN_IDENTITY, Vec::new()).await?.pop();
         Ok((own, schema::in_use(database).await?))
     };
     let (own, own_schema) = with_check_timeout(read).await.map_err(|error| {
