@@ -338,11 +338,14 @@ impl PostgresStorage {
 
     async fn check_tables(&self) -> Result<Vec<String>, StorageError> {
         schema::check_unchanged(&self.database, &self.schema).await?;
-        self.refresh_placement().await?;
+        let worker_warnings = match &*self.tables {
+            Tables::Single(_) => Vec::new(),
+            Tables::Citus(citus) => citus.check_placement().await?,
+        };
         let mut warnings = Vec::from_iter(schema::check_privileges(&self.database, self.has_rows()).await?);
         warnings.extend(match &*self.tables {
             Tables::Single(single) => single.check().await?,
-            Tables::Citus(citus) => [citus::setup::check(&self.database).await?, citus.worker_warnings()].concat(),
+            Tables::Citus(_) => [citus::setup::check(&self.database).await?, worker_warnings].concat(),
         });
         Ok(warnings)
     }

@@ -34,6 +34,7 @@ mod numbers;
 mod placement;
 mod read;
 pub(super) mod setup;
+mod shard_map;
 mod shared_queue;
 
 use std::ops::Range;
@@ -94,12 +95,11 @@ impl Citus {
         let direct = match workers {
             Some(connector) => {
                 let schema = schema::in_use(database).await?.unwrap_or_default();
-                Some(Direct::start(database, connector, schema).await?)
+                Some(Direct::new(database, connector, schema))
             }
             None => None,
         };
-        let placement = Arc::new(Placement::new(direct));
-        placement.refresh(database).await?;
+        let placement = Placement::start(database, direct).await?;
         let shared_queue = Arc::default();
         let commits = || Commits {
             coordinator: Arc::clone(database),
@@ -126,12 +126,12 @@ impl Citus {
     }
 
     pub(super) async fn refresh_placement(&self) -> Result<(), StorageError> {
-        self.placement.refresh(&self.database).await
+        self.placement.refresh().await
     }
 
-    /// Returns warnings about the workers that this member should connect to.
-    pub(super) fn worker_warnings(&self) -> Vec<String> {
-        self.placement.worker_warnings()
+    /// See [`Placement::check`].
+    pub(super) async fn check_placement(&self) -> Result<Vec<String>, StorageError> {
+        self.placement.check().await
     }
 
     pub(super) async fn load(&self, grain: &ClusterIdentity) -> Result<Option<Record>, StorageError> {

@@ -45,7 +45,6 @@ pub(super) use with_pinned_shard;
 pub(super) struct TablePart(u8);
 
 /// A value for each part.
-#[derive(Default)]
 pub(super) struct PerPart<T>([T; SLOTS as usize]);
 
 /// Where something is stored.

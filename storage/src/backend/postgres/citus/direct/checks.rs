@@ -54,7 +54,7 @@ pub(super) async fn check_identity(
     coordinator: &Arc<Database>,
     schema: &str,
 ) -> Result<Option<String>, Unfit> {
-    if !worker.has_metadata {
+    if !worker.node.has_metadata {
         return Err(Unfit::Unsafe("its metadata is not in sync: run start_metadata_sync_to_all_nodes()".into()));
     }
     let database = &worker.pool.database;
@@ -77,7 +77,7 @@ pub(super) async fn check_identity(
     if own_schema.as_deref() != Some(schema) {
         return Err(Unfit::Unsafe(format!("its search_path does not find the tables in the schema {schema}: set it")));
     }
-    check_recovery(own.get("recovery_ms"), &format!("the worker {}", worker.address)).map_err(Unfit::Unsafe)
+    check_recovery(own.get("recovery_ms"), &format!("the worker {}", worker.node.address)).map_err(Unfit::Unsafe)
 }
 
 /// Checks that the worker can forward statements to each of the `others`.
@@ -91,7 +91,7 @@ pub(super) async fn check_reach(worker: &Worker, others: &[&Worker]) -> Result<(
 
 impl Identities {
     fn of(workers: &[&Worker]) -> Self {
-        Self(workers.iter().filter_map(|worker| worker.parts.first().copied()).collect())
+        Self(workers.iter().filter_map(|worker| worker.node.parts.first().copied()).collect())
     }
 }
 
