@@ -23,6 +23,7 @@ pub(crate) mod queued_read;
 pub(crate) mod request_error;
 pub(crate) mod reserved;
 mod running;
+pub(crate) mod schema;
 pub(crate) mod storage_error;
 pub(crate) mod trace;
 

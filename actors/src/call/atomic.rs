@@ -6,11 +6,9 @@
 
 pub(crate) mod write;
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use gristmill_core::transaction::AtomicKeys;
-use gristmill_core::transaction::atomic::{Mode, Part, Stage};
+use gristmill_core::transaction::atomic::{Mode, Part};
 use gristmill_messages::ClusterIdentity;
 use prost::Message;
 
@@ -18,6 +16,7 @@ use self::write::PartWrite;
 use super::Reply;
 use super::error::{ErrorCode, GrainError};
 use super::metadata::{Values, WithMetadata};
+pub(crate) use super::schema::atomic::{AtomicHeader, CopiedRefusal, Probe, ProbeReply};
 use super::storage_error::CONSTRAINT;
 
 /// The name of a reply that was stored under the idempotency key. It tells earlier grains to undo their parts.
@@ -73,43 +72,6 @@ pub(crate) struct AtomicCall {
     /// The interceptors check the part in another message. An activation without their check runs no hook.
     #[prost(bool, tag = "20")]
     pub(crate) skips_interceptors: bool,
-}
-
-/// The fields of an [`AtomicCall`] that are needed before its turn.
-#[derive(Message)]
-pub(crate) struct AtomicHeader {
-    #[prost(fixed32, tag = "15")]
-    pub(crate) hop: u32,
-    #[prost(bool, tag = "18")]
-    pub(crate) only_activates: bool,
-    #[prost(bool, tag = "20")]
-    pub(crate) skips_interceptors: bool,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct CopiedRefusal {
-    #[prost(string, tag = "1")]
-    code: String,
-    #[prost(string, tag = "2")]
-    message: String,
-    #[prost(btree_map = "string, string", tag = "3")]
-    details: BTreeMap<String, String>,
-}
-
-/// Asks the next grain for the [`Stage`] of an attempt.
-#[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct Probe {
-    #[prost(fixed32, tag = "1")]
-    pub(crate) hop: u32,
-    /// The grain is to abort the attempt. Only its answer to the attempt shows whether it has.
-    #[prost(bool, tag = "2")]
-    pub(crate) cancels: bool,
-}
-
-#[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct ProbeReply {
-    #[prost(enumeration = "Stage", tag = "1")]
-    pub(crate) stage: i32,
 }
 
 #[derive(Clone, PartialEq, Message)]

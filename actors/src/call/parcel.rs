@@ -1,28 +1,9 @@
 //! What an activation leaves for the next one when its grain [moves](gristmill_core::placement::moves).
 
-use bytes::Bytes;
 use gristmill_core::placement::moves::SealedParcel;
 use prost::Message;
 
-/// See `proto/internal/placement.proto`.
-#[derive(Clone, PartialEq, Message)]
-#[prost(skip_debug)]
-pub(crate) struct Parcel {
-    /// The state of a movable struct grain.
-    #[prost(bytes = "bytes", optional, tag = "1")]
-    pub(crate) memory: Option<Bytes>,
-    #[prost(bytes = "bytes", repeated, tag = "2")]
-    pub(crate) timers: Vec<Bytes>,
-    /// Unsaved write-behind state.
-    #[prost(bytes = "bytes", optional, tag = "3")]
-    pub(crate) flush: Option<Bytes>,
-    /// The message that `on_deactivate` has [handed over](crate::GrainContext::hand_over).
-    #[prost(bytes = "bytes", optional, tag = "4")]
-    pub(crate) handed_over: Option<Bytes>,
-    /// Why a member that exits has dropped the memory.
-    #[prost(string, optional, tag = "5")]
-    pub(crate) drop_cause: Option<String>,
-}
+pub(crate) use super::schema::placement::Parcel;
 
 impl Parcel {
     pub(crate) fn is_empty(&self) -> bool {

@@ -9,38 +9,13 @@ use gristmill_core::membership::links::{Host, LinkReport};
 use gristmill_messages::MemberId;
 use gristmill_messages::remote::SystemActor;
 use gristmill_transport::Lane;
-use prost::{Message, Name};
 use tokio::time::Instant;
 
 use crate::call::reserved::{DRAINED, RELAYS, is_marker};
+pub(crate) use crate::call::schema::links::LinksRequest;
+use crate::call::schema::links::LinksResponse;
 use crate::node::{Node, PeerRequest, Role, refuse_unknown};
 use crate::runtime::sync::lock;
-
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct LinksRequest {
-    #[prost(bool, tag = "1")]
-    is_lasting: bool,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct LinksResponse {
-    #[prost(bytes = "vec", repeated, tag = "1")]
-    broken: Vec<Vec<u8>>,
-    #[prost(bool, tag = "2")]
-    is_steady: bool,
-    #[prost(bool, tag = "3")]
-    is_candidate: bool,
-}
-
-impl Name for LinksRequest {
-    const NAME: &str = "LinksRequest";
-    const PACKAGE: &str = "gristmill.links";
-}
-
-impl Name for LinksResponse {
-    const NAME: &str = "LinksResponse";
-    const PACKAGE: &str = "gristmill.links";
-}
 
 pub(crate) fn answer_survey(node: &Node, request: PeerRequest) {
     let Ok(LinksRequest { is_lasting }) = request.decode() else {
@@ -51,7 +26,7 @@ pub(crate) fn answer_survey(node: &Node, request: PeerRequest) {
         lock(&node.links).peer_reported_break();
     }
     let LinkReport { broken, is_steady, is_candidate } = own_report(node);
-    let broken = broken.into_iter().map(|peer| peer.to_bytes().into()).collect();
+    let broken = broken.into_iter().map(|peer| peer.to_bytes().to_vec().into()).collect();
     request.answer(&LinksResponse { broken, is_steady, is_candidate });
 }
 

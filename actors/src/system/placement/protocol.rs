@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use gristmill_core::placement::{DeactivationReason, Location};
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId};
-use prost::{Message, Name};
+
+use crate::call::schema::placement::Stopped;
+pub(super) use crate::call::schema::placement::{Deactivations, DrainRequest, DrainResponse};
 
 /// The end of an activation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,28 +22,6 @@ impl Deactivation {
         const TAGS_AND_NUMBERS: usize = 36;
         self.identity.kind.len() + self.identity.identity.len() + self.reason.as_str().len() + TAGS_AND_NUMBERS
     }
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct Deactivations {
-    #[prost(message, repeated, tag = "1")]
-    stopped: Vec<Stopped>,
-    #[prost(uint64, tag = "2")]
-    clock: u64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Stopped {
-    #[prost(string, tag = "1")]
-    kind: String,
-    #[prost(string, tag = "2")]
-    identity: String,
-    #[prost(uint64, tag = "3")]
-    activation: u64,
-    #[prost(uint64, tag = "4")]
-    epoch: u64,
-    #[prost(string, tag = "5")]
-    reason: String,
 }
 
 impl Deactivations {
@@ -76,41 +56,10 @@ impl Stopped {
     }
 }
 
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct DrainRequest {
-    #[prost(uint64, tag = "1")]
-    pub(super) activation: u64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct DrainResponse {
-    #[prost(bool, tag = "1")]
-    pub(super) has_stopped: bool,
-    #[prost(uint64, tag = "2")]
-    pub(super) clock: u64,
-    #[prost(bool, tag = "3")]
-    pub(super) is_shutting_down: bool,
-    #[prost(bool, tag = "4")]
-    pub(super) is_settled: bool,
-}
-
-impl Name for Deactivations {
-    const NAME: &str = "Deactivations";
-    const PACKAGE: &str = "gristmill.placement";
-}
-
-impl Name for DrainRequest {
-    const NAME: &str = "DrainRequest";
-    const PACKAGE: &str = "gristmill.placement";
-}
-
-impl Name for DrainResponse {
-    const NAME: &str = "DrainResponse";
-    const PACKAGE: &str = "gristmill.placement";
-}
-
 #[cfg(test)]
 mod tests {
+    use prost::Message;
+
     use super::*;
 
     const SENDER: MemberId = MemberId::new(7);

@@ -10,9 +10,10 @@ use gristmill_core::request::NotDeliveredReason;
 use gristmill_messages::remote::SystemActor;
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, logging};
 use gristmill_transport::Lane;
-use prost::{Message, Name};
 use tokio::time::Instant;
 
+pub(super) use crate::call::schema::placement::FetchRequest;
+use crate::call::schema::placement::{FetchResponse, OfferedParcel, ReleasedParcel};
 use crate::node::{Node, PeerRequest};
 use crate::runtime::timer::deadline_in;
 
@@ -50,46 +51,6 @@ pub(super) fn answer_fetch(asker: PeerRequest, reply: Option<FetchReply>) {
         Some(reply) => asker.answer(&FetchResponse::new(reply)),
         None => asker.refuse(NotDeliveredReason::Expired, "its lease may have expired"),
     }
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct FetchRequest {
-    #[prost(uint64, repeated, tag = "1")]
-    released: Vec<u64>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct FetchResponse {
-    #[prost(message, repeated, tag = "1")]
-    offers: Vec<OfferedParcel>,
-    #[prost(message, repeated, tag = "2")]
-    released: Vec<ReleasedParcel>,
-    #[prost(bool, tag = "3")]
-    has_more: bool,
-    #[prost(uint64, tag = "4")]
-    clock: u64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct OfferedParcel {
-    #[prost(string, tag = "1")]
-    kind: String,
-    #[prost(string, tag = "2")]
-    identity: String,
-    #[prost(uint64, tag = "3")]
-    activation: u64,
-    #[prost(bytes = "bytes", tag = "4")]
-    contents: Bytes,
-    #[prost(bool, tag = "5")]
-    has_flush: bool,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct ReleasedParcel {
-    #[prost(fixed64, tag = "1")]
-    hash: u64,
-    #[prost(uint64, tag = "2")]
-    activation: u64,
 }
 
 impl FetchRequest {
@@ -138,18 +99,10 @@ impl OfferedParcel {
     }
 }
 
-impl Name for FetchRequest {
-    const NAME: &str = "FetchRequest";
-    const PACKAGE: &str = "gristmill.placement";
-}
-
-impl Name for FetchResponse {
-    const NAME: &str = "FetchResponse";
-    const PACKAGE: &str = "gristmill.placement";
-}
-
 #[cfg(test)]
 mod tests {
+    use prost::Message;
+
     use super::*;
 
     fn reply() -> FetchReply {

@@ -31,7 +31,7 @@ pub(super) fn receive(node: &Node, from: &Peer, request: IncomingRequest) -> Opt
             IncomingRequest { target, message: call.message.into(), data: call.data.into(), ..request },
         ));
     }
-    call.peer = from.member.to_bytes().into();
+    call.peer = from.member.to_bytes().to_vec().into();
     call.caller_address = Some(from.address.as_ref().map(ToString::to_string).unwrap_or_default());
     forward(node, peer, from.lane, IncomingRequest { data: Payload::encode(&call), ..request });
     None

@@ -1,4 +1,4 @@
-//! Compares the prost types that the libraries declare by hand with `proto/internal/`.
+//! Compares the prost types that the libraries declare by hand with `proto/internal/`, and rejects new ones.
 //!
 //! Both sides are rendered as declarations, such as `job.Step: bytes value = 4`. The `prost` attributes of a type
 //! determine its encoding, so equal declarations mean equal bytes.
@@ -9,9 +9,17 @@ mod rust;
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use self::proto::Schema;
 use crate::{LIBRARIES, SourceFile, read_files};
 
 type Declarations = BTreeSet<String>;
+
+/// The number of messages and enums in `proto/internal/` that are not generated. It may only decrease.
+const HAND_WRITTEN_TYPES: usize = 153;
+
+const ADVICE: &str = "Do not write a new prost type in Rust. Declare it at the end of its file in proto/internal, \
+    below the line `// The types below are generated into CRATE/generated/FILE.rs`, and run \
+    `BLESS=1 cargo test -p gristmill-messages`. See proto/README.md.";
 
 /// The name of the schema file that lists the module of this Rust file, or a parent of it.
 fn package_of(file: &Path, schema: &[SourceFile]) -> String {
@@ -36,9 +44,9 @@ fn library_files() -> Vec<SourceFile> {
 /// The declarations that only one side has.
 fn differences(files: &[SourceFile]) -> Vec<String> {
     let schema = read_files("proto/internal", "proto");
-    let in_proto = proto::declarations(&schema);
+    let Schema { declarations: in_proto, generated, .. } = Schema::compile(&schema);
 
-    let mut types = rust::Types::default();
+    let mut types = rust::Types::new(generated);
     for file in files {
         types.add(&package_of(&file.path, &schema), syn::parse_file(&file.text).unwrap().items);
     }
@@ -52,7 +60,14 @@ fn differences(files: &[SourceFile]) -> Vec<String> {
 #[test]
 fn prost_types_match_the_schema() {
     let differences = differences(&library_files());
-    assert!(differences.is_empty(), "{differences:#?}");
+    assert!(differences.is_empty(), "{differences:#?}\n{ADVICE}");
+}
+
+#[test]
+fn new_types_are_generated() {
+    let count = Schema::compile(&read_files("proto/internal", "proto")).hand_written_types;
+    assert!(count <= HAND_WRITTEN_TYPES, "{ADVICE}");
+    assert!(count == HAND_WRITTEN_TYPES, "lower HAND_WRITTEN_TYPES to {count}");
 }
 
 #[test]

@@ -1,32 +1,58 @@
 //! The declarations of the `.proto` files.
 
+use std::collections::BTreeMap;
+
 use protox::Compiler;
-use protox::prost_reflect::{FieldDescriptor, Kind};
+use protox::prost_reflect::{EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
 
 use super::Declarations;
 use crate::{SourceFile, repository};
 
-pub(super) fn declarations(schema: &[SourceFile]) -> Declarations {
-    let mut compiler = Compiler::new([repository().join("proto")]).unwrap();
-    compiler.open_files(schema.iter().map(|file| file.path.strip_prefix("proto").unwrap())).unwrap();
+const DIVIDER: &str = "// The types below are generated into ";
 
-    let mut declarations = Declarations::new();
-    for file in compiler.descriptor_pool().files().filter(|file| file.name().starts_with("internal/")) {
-        for message in file.messages() {
-            let name = relative(message.full_name());
-            declarations.insert(name.to_owned());
-            for field in message.fields() {
-                declarations.insert(format!("{name}: {} {} = {}", field_type(&field), field.name(), field.number()));
+#[derive(Default)]
+pub(super) struct Schema {
+    /// Those of the hand-written types.
+    pub(super) declarations: Declarations,
+    pub(super) hand_written_types: usize,
+    /// The full name of each generated type, by its name.
+    pub(super) generated: BTreeMap<String, String>,
+}
+
+impl Schema {
+    pub(super) fn compile(sources: &[SourceFile]) -> Self {
+        let mut compiler = Compiler::new([repository().join("proto")]).unwrap();
+        compiler.open_files(sources.iter().map(|file| file.path.strip_prefix("proto").unwrap())).unwrap();
+
+        let mut schema = Self::default();
+        for file in compiler.descriptor_pool().files().filter(|file| file.name().starts_with("internal/")) {
+            let source = sources.iter().find(|source| source.path.ends_with(file.name())).unwrap();
+            let (_, below) = source.text.split_once(DIVIDER).unwrap_or_default();
+            let messages = file.messages().map(|it| (it.name().to_owned(), message_declarations(&it)));
+            let enums = file.enums().map(|it| (it.name().to_owned(), enum_declarations(&it)));
+            for (name, declarations) in messages.chain(enums) {
+                if ["message", "enum"].iter().any(|kind| below.contains(&format!("\n{kind} {name} "))) {
+                    let full_name = format!("{}.{name}", relative(file.package_name()));
+                    schema.generated.insert(name, full_name);
+                } else {
+                    schema.hand_written_types += 1;
+                    schema.declarations.extend(declarations);
+                }
             }
         }
-        for enumeration in file.enums() {
-            let name = relative(enumeration.full_name());
-            for value in enumeration.values() {
-                declarations.insert(format!("{name}: {} = {}", value.name(), value.number()));
-            }
-        }
+        schema
     }
-    declarations
+}
+
+fn message_declarations(message: &MessageDescriptor) -> Declarations {
+    let name = relative(message.full_name());
+    let fields = message.fields().map(|it| format!("{name}: {} {} = {}", field_type(&it), it.name(), it.number()));
+    fields.chain([name.to_owned()]).collect()
+}
+
+fn enum_declarations(enumeration: &EnumDescriptor) -> Declarations {
+    let name = relative(enumeration.full_name());
+    enumeration.values().map(|value| format!("{name}: {} = {}", value.name(), value.number())).collect()
 }
 
 fn relative(full_name: &str) -> &str {

@@ -1,6 +1,6 @@
 //! The declarations that the `prost` attributes of Rust types amount to.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use heck::{ToShoutySnakeCase as _, ToSnakeCase as _};
 use quote::ToTokens;
@@ -10,8 +10,11 @@ use super::Declarations;
 use crate::is_test_only;
 
 /// The types that derive a trait of prost.
-#[derive(Default)]
-pub(super) struct Types(Vec<ProstType>);
+pub(super) struct Types {
+    hand_written: Vec<ProstType>,
+    /// The full name of each generated type, by its name.
+    generated: BTreeMap<String, String>,
+}
 
 struct ProstType {
     package: String,
@@ -19,6 +22,10 @@ struct ProstType {
 }
 
 impl Types {
+    pub(super) fn new(generated: BTreeMap<String, String>) -> Self {
+        Self { hand_written: Vec::new(), generated }
+    }
+
     pub(super) fn add(&mut self, package: &str, items: Vec<Item>) {
         for item in items {
             let definition: DeriveInput = match item {
@@ -31,14 +38,14 @@ impl Types {
                 _ => continue,
             };
             if ["Message", "Enumeration", "Oneof"].iter().any(|name| derives(&definition, name)) {
-                self.0.push(ProstType { package: package.into(), definition });
+                self.hand_written.push(ProstType { package: package.into(), definition });
             }
         }
     }
 
     pub(super) fn declarations(&self) -> Declarations {
         let mut declarations = Declarations::new();
-        for ProstType { package, definition } in &self.0 {
+        for ProstType { package, definition } in &self.hand_written {
             let name = format!("{package}.{}", definition.ident);
             match &definition.data {
                 Data::Struct(message) => {
@@ -96,6 +103,8 @@ impl Types {
 
     fn full_name(&self, package: &str, name: &str) -> String {
         match (name, self.find(package, name)) {
+            (_, Some(found)) if found.package == package => format!("{package}.{name}"),
+            _ if self.generated.contains_key(name) => self.generated[name].clone(),
             (_, Some(found)) => format!("{}.{name}", found.package),
             ("()", None) => "google.protobuf.Empty".into(),
             ("u64", None) => "google.protobuf.UInt64Value".into(),
@@ -105,7 +114,7 @@ impl Types {
 
     /// Prefers a type of the same package.
     fn find(&self, package: &str, name: &str) -> Option<&ProstType> {
-        let candidates = self.0.iter().filter(|candidate| candidate.definition.ident == name);
+        let candidates = self.hand_written.iter().filter(|candidate| candidate.definition.ident == name);
         candidates.max_by_key(|candidate| candidate.package == package)
     }
 }

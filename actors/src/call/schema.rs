@@ -1,0 +1,22 @@
+//! The types that are generated from `proto/internal/`: see `proto/README.md`. The module that uses a type adds its
+//! methods and re-exports it.
+#![allow(unreachable_pub, clippy::all, reason = "generated code")]
+
+#[cfg(feature = "serde")]
+pub(crate) mod atomic {
+    use gristmill_core::transaction::atomic::Stage;
+
+    include!("../../generated/atomic.rs");
+}
+
+pub(crate) mod links {
+    include!("../../generated/links.rs");
+}
+
+pub(crate) mod placement {
+    include!("../../generated/placement.rs");
+}
+
+pub(crate) mod statistics {
+    include!("../../generated/statistics.rs");
+}
