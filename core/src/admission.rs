@@ -43,7 +43,7 @@ use self::queue::{NEW_WORK, Queue, Waiter};
 pub use self::queue::{PROBE_INTERVAL, QueueReport};
 pub use self::window::TARGET;
 use self::window::Window;
-pub use self::work::{Class, Deadline, Grant, MethodId, Outcome, WaiterId, Work};
+pub use self::work::{Class, Deadline, Grant, MethodId, WaiterId, Work, WorkOutcome};
 use self::work::{Micros, QueueId, micros};
 use crate::time::Timestamp;
 
@@ -192,10 +192,10 @@ impl<T> Admission<T> {
     }
 
     /// Returns a permit.
-    pub fn finish(&mut self, now: Timestamp, grant: Grant, outcome: Outcome) {
+    pub fn finish(&mut self, now: Timestamp, grant: Grant, outcome: WorkOutcome) {
         let now = self.advance(now);
         self.update(now, grant.queue, |queue, window| queue.finish(now, grant, outcome, window));
-        if outcome == Outcome::Succeeded {
+        if outcome == WorkOutcome::Succeeded {
             self.last_success = Some(now);
             if grant.is_slow(now) {
                 self.advance_rounds(now, grant.latency(now));

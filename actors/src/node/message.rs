@@ -48,7 +48,7 @@ pub(crate) enum MemberListMessage {
     /// The result of a membership effect.
     Membership(membership::Input),
     /// The result of a storage operation of the witness.
-    Witness(membership::witness::Outcome),
+    Witness(membership::witness::OperationOutcome),
     /// Request the topology from a member.
     Ask,
     /// The response to a client's topology request.

@@ -12,7 +12,7 @@ use core::mem::{replace, take};
 use core::time::Duration;
 
 use super::window::{FLOOR, Returned, TARGET_MICROS, Window, target_of};
-use super::work::{Class, Deadline, Grant, MethodId, Micros, Outcome, QueueId, Work};
+use super::work::{Class, Deadline, Grant, MethodId, Micros, QueueId, Work, WorkOutcome};
 
 /// A queue that has waited for this long gets a permit even if the window is full.
 pub const PROBE_INTERVAL: Duration = Duration::from_micros(PROBE_MICROS);
@@ -286,10 +286,10 @@ impl<T> Queue<T> {
     }
 
     #[inline]
-    pub(super) fn finish(&mut self, now: Micros, grant: Grant, outcome: Outcome, window: &mut Window) {
+    pub(super) fn finish(&mut self, now: Micros, grant: Grant, outcome: WorkOutcome, window: &mut Window) {
         self.uncount(grant, window);
         self.returned.permits += window.record(now, grant, self.class, outcome);
-        if outcome == Outcome::Succeeded {
+        if outcome == WorkOutcome::Succeeded {
             self.uncount_overtaken(now, grant, window);
             if self.is_limited && grant.is_slow(now) {
                 self.congested_until = now + CONGESTION_LIFETIME;

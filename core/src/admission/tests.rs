@@ -54,7 +54,7 @@ impl Member {
             arrive(self);
             self.now += 10;
             if let Some((method, grant)) = self.backend.pop_front() {
-                self.controller.finish(at(self.now), grant, Outcome::Succeeded);
+                self.controller.finish(at(self.now), grant, WorkOutcome::Succeeded);
                 self.completed.push(method);
             }
             while let Some((method, grant)) = self.controller.poll(at(self.now)) {
@@ -83,7 +83,7 @@ fn window_after_batches(class: Class, latency: impl Fn(usize) -> u64) -> usize {
         size = batch.len();
         now += latency(size);
         for grant in batch {
-            controller.finish(at(now), grant, Outcome::Succeeded);
+            controller.finish(at(now), grant, WorkOutcome::Succeeded);
         }
     }
     size
@@ -100,7 +100,7 @@ fn window_follows_a_backend_that_becomes_distant() {
     let mut in_flight = VecDeque::new();
     for now in 0..8_000 {
         while let Some((_, grant)) = in_flight.pop_front_if(|(end, _)| *end <= now) {
-            controller.finish(at(now), grant, Outcome::Succeeded);
+            controller.finish(at(now), grant, WorkOutcome::Succeeded);
         }
         let latency = if now < 2_000 { 2 } else { 100 };
         let grants = from_fn(|| controller.try_request(at(now), &work("add", Class::Call))).take(4);
@@ -193,7 +193,7 @@ fn slow_method_neither_blocks_others_nor_takes_their_window() {
     assert_eq!(fill(&mut controller, 0, &call("slow", 0)).len(), 16);
     for now in 0..100 {
         let grant = controller.try_request(at(now), &call("fast", now)).unwrap();
-        controller.finish(at(now + 1), grant, Outcome::Succeeded);
+        controller.finish(at(now + 1), grant, WorkOutcome::Succeeded);
     }
     assert_eq!(fill(&mut controller, 100, &call("slow", 100)), []);
     assert_eq!(controller.limited(), call("slow", 0).id.bit());
@@ -208,7 +208,7 @@ fn probe_that_overtakes_stuck_work_reopens_the_queue() {
     }
     assert_eq!(controller.poll(at(249)), None);
     let Some(("newer", Some(probe))) = controller.poll(at(250)) else { panic!("the newest waiter is no probe") };
-    controller.finish(at(251), probe, Outcome::Succeeded);
+    controller.finish(at(251), probe, WorkOutcome::Succeeded);
     assert!(matches!(controller.poll(at(251)), Some(("older", Some(_)))));
     assert_eq!(fill(&mut controller, 251, &call("add", 251)).len(), stuck.len());
 }
@@ -218,7 +218,7 @@ fn only_calls_that_cannot_wait_for_the_window_may_burst() {
     let burst_after = |latency| {
         let mut controller = Controller::default();
         let grant = controller.force(at(0), &call("add", 0));
-        controller.finish(at(latency), grant, Outcome::Succeeded);
+        controller.finish(at(latency), grant, WorkOutcome::Succeeded);
         fill(&mut controller, latency, &call("add", latency)).len()
     };
     assert_eq!([10, 300].map(burst_after), [17, 512]);
@@ -255,7 +255,7 @@ fn fast_read_does_not_overtake_commits() {
     let mut controller = Controller::default();
     let commits = fill(&mut controller, 0, &call("add", 0));
     let read = controller.force(at(200), &Work { is_read: true, ..call("add", 100) });
-    controller.finish(at(201), read, Outcome::Succeeded);
+    controller.finish(at(201), read, WorkOutcome::Succeeded);
     assert_eq!(controller.report(at(201)).queues[0].in_flight, commits.len());
 }
 
@@ -270,7 +270,7 @@ fn suspended_permit_counts_again_for_its_commit() {
     let resumed = controller.resume(at(10), grant);
     controller.release(at(10), grant);
     assert_eq!(in_flight(&mut controller), Some(1));
-    controller.finish(at(10), resumed, Outcome::Succeeded);
+    controller.finish(at(10), resumed, WorkOutcome::Succeeded);
     assert_eq!(in_flight(&mut controller), None);
 }
 
@@ -280,7 +280,7 @@ fn unused_queues_are_dropped() {
     for second in 0..1_000 {
         let unknown = Work { id: MethodId::new(second << 32), ..call("unknown", 1_000 * second) };
         let grant = controller.force(at(1_000 * second), &unknown);
-        controller.finish(at(1_000 * second), grant, Outcome::Other);
+        controller.finish(at(1_000 * second), grant, WorkOutcome::Other);
     }
     assert!(controller.queues.len() <= CLEANUP_BATCH);
 }
@@ -320,7 +320,7 @@ impl Ledger {
             }
             5..=7 => {
                 let Some(grant) = self.held.remove(choice) else { return };
-                self.controller.finish(now, grant, Outcome::Succeeded);
+                self.controller.finish(now, grant, WorkOutcome::Succeeded);
             }
             _ => match self.controller.request(now, &work, choice / 4, number) {
                 Decision::Granted(grant) => self.held.push_back(grant),
@@ -350,7 +350,7 @@ proptest! {
             ledger.poll();
         }
         while let Some(grant) = ledger.held.pop_front().or_else(|| ledger.suspended.pop_front()) {
-            ledger.controller.finish(at(ledger.now), grant, Outcome::Other);
+            ledger.controller.finish(at(ledger.now), grant, WorkOutcome::Other);
             ledger.poll();
         }
 

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use super::work::{Class, Deadline, Grant, Micros, Outcome};
+use super::work::{Class, Deadline, Grant, Micros, WorkOutcome};
 
 /// The latency at which the window stops growing. It is a tenth of the default timeout of a call, and well above the
 /// latency of a database on another continent.
@@ -101,13 +101,13 @@ impl Window {
 
     /// Records the return of a permit. The result is the fraction of a permit that it has earned.
     #[inline]
-    pub(super) fn record(&mut self, now: Micros, grant: Grant, class: Class, outcome: Outcome) -> f32 {
+    pub(super) fn record(&mut self, now: Micros, grant: Grant, class: Class, outcome: WorkOutcome) -> f32 {
         let latency = u32::try_from(grant.latency(now)).unwrap_or(u32::MAX) as f32;
         let target = grant.target as f32;
         // The second factor is for a backend that completes the whole window in one batch. Without it, the window
         // would grow at any latency.
         let mut earned = (target / TARGET_MICROS as f32 * (target / latency)).min(1.0);
-        if outcome == Outcome::Other || grant.is_read {
+        if outcome == WorkOutcome::Other || grant.is_read {
             earned *= (READ_GAIN * latency / (target * self.scale(class))).min(1.0);
         } else if grant.is_baseline || latency < self.baseline {
             let samples = if self.baseline > 0.0 { BASELINE_SAMPLES } else { 1.0 };

@@ -46,7 +46,7 @@ pub struct Deadline {
 
 /// How work has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
+pub enum WorkOutcome {
     /// The backend has stored its commit, or has answered its read.
     Succeeded,
     /// It has failed, or has needed no commit.

@@ -5,7 +5,7 @@
 
 use super::protocol::event::Event;
 use super::protocol::message::{Effect, Input};
-use super::witness::{Operation, Outcome};
+use super::witness::{Operation, OperationOutcome};
 use crate::outbox::Outbox;
 
 /// The output of [`handle_internal`](super::Membership::handle_internal).
@@ -17,7 +17,7 @@ pub enum InternalInput {
     /// An input of the public API.
     Public(Input),
     /// The outcome of [`InternalEffect::StartOperation`].
-    OperationCompleted(Outcome),
+    OperationCompleted(OperationOutcome),
 }
 
 /// Any action for the driver to perform.

@@ -59,8 +59,8 @@ use super::protocol::message::ProbeSequence;
 use super::table::record::Stage;
 use crate::time::Timestamp;
 
-/// A storage operation for the driver to perform. At most one is in flight. The driver must report its [`Outcome`]
-/// within [`Config::witness_timeout`](super::Config::witness_timeout).
+/// A storage operation for the driver to perform. At most one is in flight. The driver must report its
+/// [`OperationOutcome`] within [`Config::witness_timeout`](super::Config::witness_timeout).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operation {
     /// Read the roster, never from a cache or a replica.
@@ -76,7 +76,7 @@ pub enum Operation {
 
 /// The result of an [`Operation`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub enum OperationOutcome {
     /// The roster that was read or written.
     Stored {
         /// Its version; `None` if there is no record.
@@ -198,27 +198,27 @@ impl Witness {
     }
 
     /// Handles the outcome of the operation in flight. Returns `None` unless it shows the roster.
-    pub(super) fn completed(&mut self, outcome: Outcome, cx: &mut Context) -> Option<Standing> {
+    pub(super) fn completed(&mut self, outcome: OperationOutcome, cx: &mut Context) -> Option<Standing> {
         let InFlight { began, is_write } = self.in_flight.take()?;
         if is_write {
-            self.has_write_failed = matches!(outcome, Outcome::Failed(_));
+            self.has_write_failed = matches!(outcome, OperationOutcome::Failed(_));
         }
         self.lease.operation_ended(began);
-        self.is_current = matches!(outcome, Outcome::Stored { .. });
+        self.is_current = matches!(outcome, OperationOutcome::Stored { .. });
 
         match outcome {
-            Outcome::Stored { version, roster } => {
+            OperationOutcome::Stored { version, roster } => {
                 if !self.has_write_failed && self.outage.is_some() {
                     self.outage = None;
                     self.motions.restart_wait(cx.now);
                 }
                 Some(self.apply_roster(roster, version, began, cx))
             }
-            Outcome::Conflict => {
+            OperationOutcome::Conflict => {
                 self.load(cx);
                 None
             }
-            Outcome::Failed(reason) => {
+            OperationOutcome::Failed(reason) => {
                 let since = self.outage.as_ref().map_or(cx.now, |outage| outage.since);
                 self.outage = Some(Outage { since, reason });
                 self.motions.restart_wait(cx.now);

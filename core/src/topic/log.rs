@@ -57,7 +57,7 @@ use self::agenda::{Agenda, Candidates};
 pub use self::backlog::messages_after;
 pub use self::cursor::Event;
 use self::cursor::{Context, Cursor, Decision};
-pub use self::delivery::{Delivery, Outcome, Report, Source};
+pub use self::delivery::{Delivery, MessageOutcome, Report, Source};
 use self::format::Head;
 pub use self::format::{
     Attempt, Entry, LiveNumber, Publish, Published, Subscription, Subscriptions, entry_rows, subscriber_rows,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gristmill_core::membership::internal::{InternalEffect, InternalInput, MembershipOut};
-use gristmill_core::membership::witness::{Entry, Motion, Operation, Outcome, Roster};
+use gristmill_core::membership::witness::{Entry, Motion, Operation, OperationOutcome, Roster};
 use gristmill_core::membership::{Body, Effect, Input, Membership, Message, Phase, ProbeSequence, Record, Stage};
 use gristmill_core::{MemberStatus, Timestamp};
 use gristmill_messages::MemberId;
@@ -186,14 +186,14 @@ impl Injector {
         &mut self,
         machine: &mut Membership,
         now: Timestamp,
-        mut outcome: Outcome,
+        mut outcome: OperationOutcome,
         out: &mut MembershipOut,
     ) {
         self.now = now;
-        self.has_failed = matches!(outcome, Outcome::Failed(_));
+        self.has_failed = matches!(outcome, OperationOutcome::Failed(_));
         let mut now = now;
         if let Some(defect) = self.defect
-            && let Outcome::Stored { roster, .. } = &mut outcome
+            && let OperationOutcome::Stored { roster, .. } = &mut outcome
         {
             let me = machine.me().id();
             let own_entry = self.roster.members.iter().find(|entry| entry.id == me).cloned();

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gristmill_core::membership::internal::{InternalEvent, MembershipOut};
-use gristmill_core::membership::witness::{KIND, Operation, Outcome, StorageAccess, uses_witness};
+use gristmill_core::membership::witness::{KIND, Operation, OperationOutcome, StorageAccess, uses_witness};
 use gristmill_core::membership::{Config, Event, Input, JoinError, Membership, Phase, SendFailure};
 use gristmill_core::{Address, Member, MemberStatus, Outbox, RequestId, Timestamp};
 use gristmill_messages::MemberId;
@@ -115,7 +115,7 @@ enum Step {
     AnswerJoin(usize, RequestId, network::JoinResult),
     /// An operation reaches the database, with the version that a write creates.
     Apply(usize, u64, Operation),
-    Complete(usize, u64, Outcome),
+    Complete(usize, u64, OperationOutcome),
 }
 
 impl World {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use gristmill_core::Timestamp;
 use gristmill_core::admission::{
-    self as controller, Class, Decision, Grant, MethodId, Outcome, PROBE_INTERVAL, WaiterId,
+    self as controller, Class, Decision, Grant, MethodId, PROBE_INTERVAL, WaiterId, WorkOutcome,
 };
 use rustc_hash::FxBuildHasher;
 use tokio::runtime::Handle;
@@ -68,7 +68,7 @@ pub(crate) struct AdmissionPermit {
 #[derive(Clone, Copy)]
 enum PermitState {
     /// With the outcome that its drop reports.
-    Held(Outcome),
+    Held(WorkOutcome),
     Suspended,
     Replaced,
 }
@@ -213,7 +213,7 @@ impl Admission {
     }
 
     fn permit(self: &Arc<Self>, grant: Grant) -> AdmissionPermit {
-        AdmissionPermit { admission: Arc::clone(self), grant, state: PermitState::Held(Outcome::Other) }
+        AdmissionPermit { admission: Arc::clone(self), grant, state: PermitState::Held(WorkOutcome::Other) }
     }
 
     /// Passes an input to the controller, and notifies the waiters that then have an answer.
@@ -281,7 +281,7 @@ impl AdmissionPermit {
     #[inline]
     pub(crate) fn finish(mut self, has_succeeded: bool) {
         if has_succeeded && !self.is_suspended() {
-            self.state = PermitState::Held(Outcome::Succeeded);
+            self.state = PermitState::Held(WorkOutcome::Succeeded);
         }
     }
 
@@ -323,7 +323,7 @@ impl AdmissionPermit {
     #[inline]
     pub(crate) fn resume(&mut self) {
         if self.is_suspended() {
-            self.state = PermitState::Held(Outcome::Other);
+            self.state = PermitState::Held(WorkOutcome::Other);
             self.grant = self.admission.update(|controller, now| controller.resume(now, self.grant));
         }
     }
@@ -336,7 +336,7 @@ impl Drop for AdmissionPermit {
             // The window has to cover the time for which such permits still count.
             PermitState::Suspended => {
                 let grant = controller.resume(now, self.grant);
-                controller.finish(now, grant, Outcome::Other);
+                controller.finish(now, grant, WorkOutcome::Other);
             }
             PermitState::Replaced => {}
         });

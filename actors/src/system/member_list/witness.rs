@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use gristmill_core::Address;
-use gristmill_core::membership::witness::{Operation, Outcome, Query, QueryStep, Roster, record};
+use gristmill_core::membership::witness::{Operation, OperationOutcome, Query, QueryStep, Roster, record};
 use gristmill_storage::internal::version;
 use gristmill_storage::{Record, StorageError};
 use tokio::time::{Duration, Instant, sleep, timeout_at};
@@ -36,20 +36,21 @@ impl RosterStore {
     }
 
     /// Performs an operation of a member, and records the result of a read for its access check.
-    pub(super) async fn perform_for(&self, member: &Node, operation: Operation) -> Outcome {
+    pub(super) async fn perform_for(&self, member: &Node, operation: Operation) -> OperationOutcome {
         let is_read = operation == Operation::Load;
         if is_read && self.storage.has_reserved_connection() {
             member.roster_read_begun.notify_waiters();
         }
         let outcome = self.perform(operation).await;
         if is_read {
-            let error = if let Outcome::Failed(error) = &outcome { Some(Arc::new(error.clone())) } else { None };
+            let error =
+                if let OperationOutcome::Failed(error) = &outcome { Some(Arc::new(error.clone())) } else { None };
             member.roster_read_error.store(error);
         }
         outcome
     }
 
-    async fn perform(&self, operation: Operation) -> Outcome {
+    async fn perform(&self, operation: Operation) -> OperationOutcome {
         let deadline = Instant::now() + self.timeout;
         let storage = self.storage.until(deadline);
         let performed = async {
@@ -60,9 +61,9 @@ impl RosterStore {
         };
         match timeout_at(deadline, performed).await {
             Ok(Ok(outcome)) => outcome,
-            Ok(Err(StorageError::StaleWriter)) => Outcome::Conflict,
-            Ok(Err(error)) => Outcome::Failed(error.to_string()),
-            Err(_) => Outcome::Failed(format!("no response within {:?}", self.timeout)),
+            Ok(Err(StorageError::StaleWriter)) => OperationOutcome::Conflict,
+            Ok(Err(error)) => OperationOutcome::Failed(error.to_string()),
+            Err(_) => OperationOutcome::Failed(format!("no response within {:?}", self.timeout)),
         }
     }
 
@@ -74,9 +75,9 @@ impl RosterStore {
             let outcome = self.perform(operation).await;
             operation = Operation::Load;
             let (version, roster) = match outcome {
-                Outcome::Stored { version, roster } => (version, roster),
-                Outcome::Conflict => continue,
-                Outcome::Failed(reason) => return Err(format!("the witness is unavailable: {reason}")),
+                OperationOutcome::Stored { version, roster } => (version, roster),
+                OperationOutcome::Conflict => continue,
+                OperationOutcome::Failed(reason) => return Err(format!("the witness is unavailable: {reason}")),
             };
 
             let step = lock(&self.query).next(roster);
@@ -91,16 +92,22 @@ impl RosterStore {
     }
 }
 
-async fn load(storage: &ControlStore) -> Result<Outcome, StorageError> {
+async fn load(storage: &ControlStore) -> Result<OperationOutcome, StorageError> {
     let Some(Record { version, data, .. }) = storage.load(record()).await? else {
-        return Ok(Outcome::Stored { version: None, roster: Roster::default() });
+        return Ok(OperationOutcome::Stored { version: None, roster: Roster::default() });
     };
-    let malformed = || Outcome::Failed(format!("the record {} is malformed: stop all nodes and delete it", record()));
-    Ok(Roster::decode(&data).map_or_else(malformed, |roster| Outcome::Stored { version: Some(version), roster }))
+    let malformed =
+        || OperationOutcome::Failed(format!("the record {} is malformed: stop all nodes and delete it", record()));
+    Ok(Roster::decode(&data)
+        .map_or_else(malformed, |roster| OperationOutcome::Stored { version: Some(version), roster }))
 }
 
-async fn replace(storage: &ControlStore, expected: Option<u64>, roster: Roster) -> Result<Outcome, StorageError> {
+async fn replace(
+    storage: &ControlStore,
+    expected: Option<u64>,
+    roster: Roster,
+) -> Result<OperationOutcome, StorageError> {
     let version = version();
     storage.replace(record(), expected, Record { version, schema: 0, data: roster.encode().into() }).await?;
-    Ok(Outcome::Stored { version: Some(version), roster })
+    Ok(OperationOutcome::Stored { version: Some(version), roster })
 }

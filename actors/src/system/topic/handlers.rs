@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use gristmill_core::topic::log::{Outcome, Published};
+use gristmill_core::topic::log::{MessageOutcome, Published};
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
@@ -19,7 +19,7 @@ pub(super) async fn call_handlers(
     cluster: &ClusterContext,
     grain: &ClusterIdentity,
     calls: &[Published],
-) -> Vec<Outcome> {
+) -> Vec<MessageOutcome> {
     // Not idempotent: whether a message may be delivered again is the topic's decision.
     let grain = cluster.grain(grain).deadline(DELIVERY_TIMEOUT);
     let call = |published: &Published| grain.request_encoded(PUBLISHED, published.encode_to_vec().into());
@@ -28,27 +28,30 @@ pub(super) async fn call_handlers(
     let is_live = calls.first().is_some_and(|call| call.live.is_some());
     let classify = |answer| match answer {
         // Other topics may have filled the mailbox, and nothing else would send these messages again.
-        Err(RequestError::Overloaded) if is_live => Outcome::Early,
+        Err(RequestError::Overloaded) if is_live => MessageOutcome::Early,
         answer => outcome(answer, is_reached),
     };
     answers.into_iter().map(classify).collect()
 }
 
 /// `is_reached` is set if the first call of the delivery has succeeded.
-fn outcome(answer: Result<Reply, RequestError>, is_reached: bool) -> Outcome {
+fn outcome(answer: Result<Reply, RequestError>, is_reached: bool) -> MessageOutcome {
     match answer {
         Ok(reply) => match reply.name() {
-            EARLY => Outcome::Early,
-            DEFER => Outcome::Defer,
-            UNSUBSCRIBED => Outcome::Unsubscribed,
-            PASSED => reply.data.decode().map_or_else(|error| Outcome::Failed(error.to_string()), Outcome::Passed),
-            _ => Outcome::Handled,
+            EARLY => MessageOutcome::Early,
+            DEFER => MessageOutcome::Defer,
+            UNSUBSCRIBED => MessageOutcome::Unsubscribed,
+            PASSED => reply
+                .data
+                .decode()
+                .map_or_else(|error| MessageOutcome::Failed(error.to_string()), MessageOutcome::Passed),
+            _ => MessageOutcome::Handled,
         },
-        Err(RequestError::Rejected(error)) if error.is_final() => Outcome::Refused(error.to_string()),
-        Err(RequestError::Rejected(error)) => Outcome::Failed(error.to_string()),
+        Err(RequestError::Rejected(error)) if error.is_final() => MessageOutcome::Refused(error.to_string()),
+        Err(RequestError::Rejected(error)) => MessageOutcome::Failed(error.to_string()),
         // The window was longer than the mailbox. The message is sent again, even if it is not durable.
-        Err(error) if is_reached && !error.may_have_run() => Outcome::Early,
-        Err(error) if error.may_have_run() => Outcome::Unanswered(error.to_string()),
-        Err(error) => Outcome::Unreached(error.to_string()),
+        Err(error) if is_reached && !error.may_have_run() => MessageOutcome::Early,
+        Err(error) if error.may_have_run() => MessageOutcome::Unanswered(error.to_string()),
+        Err(error) => MessageOutcome::Unreached(error.to_string()),
     }
 }

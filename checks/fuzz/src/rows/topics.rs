@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use gristmill_core::topic::log::{
-    Admission, Entry, Log, Outcome, Published, SubscriberKeys, SubscriberState, Subscription,
+    Admission, Entry, Log, MessageOutcome, Published, SubscriberKeys, SubscriberState, Subscription,
 };
 use gristmill_core::transaction::Transaction;
 use gristmill_messages::ClusterIdentity;
@@ -67,7 +67,7 @@ pub fn seeds() -> Vec<Vec<Bytes>> {
     [1, MAX_NUMBER - 2].map(seed).into()
 }
 
-fn receive(call: &Published, position: &mut u64) -> Outcome {
+fn receive(call: &Published, position: &mut u64) -> MessageOutcome {
     let mut turn = Transaction::<()>::default();
     let state = SubscriberState { position: Some(*position), deferred: None, suspect_until: NOW };
     match call.clone().admit(&grain(), state, NOW, &mut turn).expect(ROOM) {
@@ -76,12 +76,12 @@ fn receive(call: &Published, position: &mut u64) -> Outcome {
             *position = call.entry.number;
             let keys = SubscriberKeys::new(&grain(), &call.topic);
             assert_eq!(keys.pending_position([turn.rows()].into_iter()), Some(*position));
-            Outcome::Handled
+            MessageOutcome::Handled
         }
-        Admission::Passed(number) => Outcome::Passed(number),
-        Admission::Early => Outcome::Early,
-        Admission::Defer => Outcome::Defer,
-        Admission::Unsubscribed => Outcome::Unsubscribed,
+        Admission::Passed(number) => MessageOutcome::Passed(number),
+        Admission::Early => MessageOutcome::Early,
+        Admission::Defer => MessageOutcome::Defer,
+        Admission::Unsubscribed => MessageOutcome::Unsubscribed,
     }
 }
 

@@ -20,7 +20,7 @@ use crate::membership::partition::lease::Lease;
 use crate::membership::protocol::event::{Event, Evidence, Fence, JoinError, QuarantineReason};
 use crate::membership::protocol::message::{Body, Effect, JoinAnswer, ProbeSequence};
 use crate::membership::table::record::{Record, Stage};
-use crate::membership::witness::{Outage, Outcome, Standing, Witness, uses_witness};
+use crate::membership::witness::{OperationOutcome, Outage, Standing, Witness, uses_witness};
 use crate::time::Timestamp;
 
 /// The state of a node that uses the witness.
@@ -122,7 +122,7 @@ impl Membership {
         }
     }
 
-    pub(super) fn apply_outcome(&mut self, outcome: Outcome) {
+    pub(super) fn apply_outcome(&mut self, outcome: OperationOutcome) {
         let Some(Witnessed { witness, .. }) = &mut self.witnessed else { return };
         match witness.completed(outcome, &mut self.cx) {
             Some(Standing::Unlisted) => {}

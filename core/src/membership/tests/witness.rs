@@ -1,7 +1,7 @@
 //! The rules of the witness. The simulator checks them together, under faults.
 
 use super::*;
-use crate::membership::witness::{Entry, KIND, Motion, Operation, Outcome, Roster};
+use crate::membership::witness::{Entry, KIND, Motion, Operation, OperationOutcome, Roster};
 
 fn witnessed(id: MemberId, incarnation: u64, stage: Stage) -> Record {
     Record::new(Member::new(id, address(id), [KIND.into()]), Incarnation::new(incarnation), stage)
@@ -52,13 +52,13 @@ impl Witnessed {
     fn serve(&mut self) {
         while let Some(operation) = self.node.operation.take() {
             let outcome = match operation {
-                _ if self.is_down => Outcome::Failed("down".into()),
-                Operation::Replace { expected, .. } if expected != Some(self.version) => Outcome::Conflict,
+                _ if self.is_down => OperationOutcome::Failed("down".into()),
+                Operation::Replace { expected, .. } if expected != Some(self.version) => OperationOutcome::Conflict,
                 operation => {
                     if let Operation::Replace { roster, .. } = operation {
                         self.edit(|stored| *stored = roster);
                     }
-                    Outcome::Stored { version: Some(self.version), roster: self.roster.clone() }
+                    OperationOutcome::Stored { version: Some(self.version), roster: self.roster.clone() }
                 }
             };
             let mut out = Outbox::new();

@@ -10,7 +10,7 @@ use prost::Message as _;
 
 use super::format::{Context, Publication, Report};
 use crate::backoff::Backoff;
-use crate::topic::log::{Entry, LiveNumber, Outcome, Published, Subscription};
+use crate::topic::log::{Entry, LiveNumber, MessageOutcome, Published, Subscription};
 
 /// The maximum number of calls in flight to one grain.
 const MAX_WINDOW: u32 = 128;
@@ -89,11 +89,11 @@ impl Delivery {
 
     /// The report with the outcome of each message. Adds the missed ones to `losses`.
     #[must_use]
-    pub fn report(&self, outcomes: &[Outcome], duration: Duration, losses: &mut Vec<Loss>) -> Report {
-        let is_unreachable = matches!(outcomes.first(), Some(Outcome::Unreached(_)));
-        let is_final = |outcome: &Outcome| match outcome {
-            Outcome::Early | Outcome::Defer | Outcome::Unsubscribed => false,
-            Outcome::Unreached(_) => is_unreachable,
+    pub fn report(&self, outcomes: &[MessageOutcome], duration: Duration, losses: &mut Vec<Loss>) -> Report {
+        let is_unreachable = matches!(outcomes.first(), Some(MessageOutcome::Unreached(_)));
+        let is_final = |outcome: &MessageOutcome| match outcome {
+            MessageOutcome::Early | MessageOutcome::Defer | MessageOutcome::Unsubscribed => false,
+            MessageOutcome::Unreached(_) => is_unreachable,
             _ => true,
         };
         let count = outcomes.iter().rposition(is_final).map_or(0, |last| last + 1);
@@ -105,7 +105,7 @@ impl Delivery {
         Report {
             passed: self.unsent.passed.saturating_add(count as u64),
             window: if is_unreachable { MAX_WINDOW } else { self.next_window(count, duration) },
-            is_unsubscribed: outcomes.last() == Some(&Outcome::Unsubscribed),
+            is_unsubscribed: outcomes.last() == Some(&MessageOutcome::Unsubscribed),
             ..self.unsent.clone()
         }
     }
@@ -124,12 +124,15 @@ impl Delivery {
     }
 }
 
-fn error_of(outcome: &Outcome) -> Option<&str> {
+fn error_of(outcome: &MessageOutcome) -> Option<&str> {
     match outcome {
-        Outcome::Handled | Outcome::Unsubscribed => None,
-        Outcome::Refused(error) | Outcome::Failed(error) | Outcome::Unanswered(error) | Outcome::Unreached(error) => {
-            Some(error)
+        MessageOutcome::Handled | MessageOutcome::Unsubscribed => None,
+        MessageOutcome::Refused(error)
+        | MessageOutcome::Failed(error)
+        | MessageOutcome::Unanswered(error)
+        | MessageOutcome::Unreached(error) => Some(error),
+        MessageOutcome::Passed(_) | MessageOutcome::Early | MessageOutcome::Defer => {
+            Some("the subscriber has skipped it")
         }
-        Outcome::Passed(_) | Outcome::Early | Outcome::Defer => Some("the subscriber has skipped it"),
     }
 }

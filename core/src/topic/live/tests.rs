@@ -5,7 +5,7 @@ use prost::Message as _;
 
 use super::format::LEASE_TICKS;
 use super::*;
-use crate::topic::log::{Admission, LiveNumber, MAX_SUBSCRIBERS, Outcome};
+use crate::topic::log::{Admission, LiveNumber, MAX_SUBSCRIBERS, MessageOutcome};
 
 fn messages(numbers: Range<u8>) -> Vec<Publication> {
     numbers.map(|number| Publication { json: vec![number].into(), ..Publication::default() }).collect()
@@ -42,7 +42,7 @@ fn delivering() -> (LiveTopic, Delivery) {
 }
 
 /// Returns the next delivery.
-fn answer(topic: &mut LiveTopic, delivery: &Delivery, outcomes: &[Outcome]) -> Option<Delivery> {
+fn answer(topic: &mut LiveTopic, delivery: &Delivery, outcomes: &[MessageOutcome]) -> Option<Delivery> {
     topic.report(&delivery.report(outcomes, Duration::ZERO, &mut Vec::new()));
     topic.take_work().deliveries.pop()
 }
@@ -183,7 +183,7 @@ fn reader_continues_where_the_deliveries_to_its_node_end() {
     let delivery = topic.take_work().deliveries.remove(0);
     let mut request = Read { replaces: Some("node".into()), ..Read::default() };
     assert_eq!(topic.read(&request, MAX_BYTES), None);
-    assert!(answer(&mut topic, &delivery, &[Outcome::Handled]).is_none());
+    assert!(answer(&mut topic, &delivery, &[MessageOutcome::Handled]).is_none());
     assert_eq!(read(&mut topic, &mut request), (vec![1, 2], 0));
 }
 
@@ -191,10 +191,11 @@ fn reader_continues_where_the_deliveries_to_its_node_end() {
 fn only_a_message_that_has_not_run_is_sent_again() {
     let (topic, first) = delivering();
     let mut topic = moved(topic);
-    let second = answer(&mut topic, &first, &[Outcome::Handled]).unwrap();
+    let second = answer(&mut topic, &first, &[MessageOutcome::Handled]).unwrap();
     assert_eq!(second.messages, messages(1..3));
-    assert!(answer(&mut topic, &first, &[Outcome::Handled]).is_none(), "a report may be repeated");
-    let third = answer(&mut topic, &second, &[Outcome::Unanswered("timeout".into()), Outcome::Early]).unwrap();
+    assert!(answer(&mut topic, &first, &[MessageOutcome::Handled]).is_none(), "a report may be repeated");
+    let third =
+        answer(&mut topic, &second, &[MessageOutcome::Unanswered("timeout".into()), MessageOutcome::Early]).unwrap();
     assert_eq!(third.messages, messages(2..4));
 }
 
@@ -202,7 +203,7 @@ fn only_a_message_that_has_not_run_is_sent_again() {
 fn grain_admits_each_message_once_and_in_order() {
     let (mut topic, first) = delivering();
     let grain = alice().grain;
-    let calls = answer(&mut topic, &first, &[Outcome::Handled]).unwrap().calls(&grain, &alice());
+    let calls = answer(&mut topic, &first, &[MessageOutcome::Handled]).unwrap().calls(&grain, &alice());
     let mut last = LiveNumber::default();
     let runs =
         [1, 0, 0, 1].map(|index| matches!(calls[index].clone().admit_live(&grain, &mut last), Admission::Run(_)));
@@ -214,8 +215,8 @@ fn outdated_news_does_not_end_a_new_subscription() {
     let (mut topic, first) = delivering();
     topic.loaded(Some(Vec::new()));
     topic.subscribe_grain(alice());
-    let again = answer(&mut topic, &first, &[Outcome::Unsubscribed]).unwrap();
-    assert!(answer(&mut topic, &again, &[Outcome::Unsubscribed]).is_none());
+    let again = answer(&mut topic, &first, &[MessageOutcome::Unsubscribed]).unwrap();
+    assert!(answer(&mut topic, &again, &[MessageOutcome::Unsubscribed]).is_none());
 }
 
 #[test]

@@ -9,7 +9,7 @@ use core::mem::take;
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 
-use super::delivery::{Delivery, Outcome, Report, Source};
+use super::delivery::{Delivery, MessageOutcome, Report, Source};
 use super::format::{Attempt, Entry, Published, Subscription};
 use crate::transaction::{StoredCall, truncated};
 use crate::work::retry;
@@ -84,7 +84,7 @@ pub(super) struct Cursor {
     /// When the latest delivery began.
     began: u64,
     window: usize,
-    /// The grain has subscribed again since the delivery began, so [`Outcome::Unsubscribed`] may be out of date.
+    /// The grain has subscribed again since the delivery began, so [`MessageOutcome::Unsubscribed`] may be out of date.
     is_renewed: bool,
     /// The messages up to this one may have crashed a process. 0 once a handler has run again.
     suspect_until: u64,
@@ -219,14 +219,14 @@ impl Cursor {
 
         let mut is_first = report.passed.is_none();
         for (entry, outcome) in report.remaining {
-            if matches!(outcome, Outcome::Unanswered(_)) && entry.is_durable {
+            if matches!(outcome, MessageOutcome::Unanswered(_)) && entry.is_durable {
                 self.suspect_until = entry.number;
             }
             match outcome {
-                Outcome::Refused(error)
-                | Outcome::Failed(error)
-                | Outcome::Unanswered(error)
-                | Outcome::Unreached(error)
+                MessageOutcome::Refused(error)
+                | MessageOutcome::Failed(error)
+                | MessageOutcome::Unanswered(error)
+                | MessageOutcome::Unreached(error)
                     if !entry.is_durable =>
                 {
                     self.position = entry.number;
@@ -234,10 +234,12 @@ impl Cursor {
                     is_first = false;
                 }
                 // The window was longer than the subscriber, its mailbox or the deadline allows.
-                Outcome::Early | Outcome::Unanswered(_) | Outcome::Unreached(_) if !is_first => break,
+                MessageOutcome::Early | MessageOutcome::Unanswered(_) | MessageOutcome::Unreached(_) if !is_first => {
+                    break;
+                }
                 // The handler has not run, so the commit has failed.
-                Outcome::Refused(error) | Outcome::Failed(error) if report.is_rejection => {
-                    return self.decide(entry, Outcome::Unanswered(error), context);
+                MessageOutcome::Refused(error) | MessageOutcome::Failed(error) if report.is_rejection => {
+                    return self.decide(entry, MessageOutcome::Unanswered(error), context);
                 }
                 outcome => return self.decide(entry, outcome, context),
             }
@@ -282,20 +284,20 @@ impl Cursor {
     }
 
     /// Decides on the first message that the subscriber has not passed.
-    fn decide(&mut self, entry: Entry, outcome: Outcome, context: &mut Context<'_>) -> Option<Decision> {
+    fn decide(&mut self, entry: Entry, outcome: MessageOutcome, context: &mut Context<'_>) -> Option<Decision> {
         let now = context.now;
         let defer = |entry, cause| Some(Decision::Defer(Box::new(entry), cause));
         let is_silent = self.silence(now) >= SILENCE_TIMEOUT;
         match outcome {
-            Outcome::Handled | Outcome::Passed(_) => {}
-            Outcome::Unsubscribed if take(&mut self.is_renewed) => {}
-            Outcome::Unsubscribed => return Some(Decision::Unsubscribe),
-            Outcome::Defer => return defer(entry, Cause::Requested),
-            Outcome::Refused(error) => self.reject(error),
-            Outcome::Failed(error) if retry::has_message_expired(entry.published, self.failures, now) => {
+            MessageOutcome::Handled | MessageOutcome::Passed(_) => {}
+            MessageOutcome::Unsubscribed if take(&mut self.is_renewed) => {}
+            MessageOutcome::Unsubscribed => return Some(Decision::Unsubscribe),
+            MessageOutcome::Defer => return defer(entry, Cause::Requested),
+            MessageOutcome::Refused(error) => self.reject(error),
+            MessageOutcome::Failed(error) if retry::has_message_expired(entry.published, self.failures, now) => {
                 self.reject(error)
             }
-            Outcome::Failed(error) => {
+            MessageOutcome::Failed(error) => {
                 self.failures = self.failures.saturating_add(1);
                 if !self.is_deferred() {
                     return defer(entry, Cause::Failed(error));
@@ -309,15 +311,15 @@ impl Cursor {
                 let backlog = context.last.saturating_sub(self.position);
                 context.events.push(Event::Blocked { grain: self.subscription.grain.clone(), backlog });
             }
-            Outcome::Early => {
+            MessageOutcome::Early => {
                 self.silent_since = None;
                 self.retry_at = now + MIN_DELAY;
             }
-            Outcome::Unanswered(error) | Outcome::Unreached(error) if is_silent => {
+            MessageOutcome::Unanswered(error) | MessageOutcome::Unreached(error) if is_silent => {
                 return defer(entry, Cause::Silent(error));
             }
-            Outcome::Unanswered(error) => self.retry(error, UNANSWERED_DELAY, context),
-            Outcome::Unreached(error) => self.retry(error, MIN_DELAY, context),
+            MessageOutcome::Unanswered(error) => self.retry(error, UNANSWERED_DELAY, context),
+            MessageOutcome::Unreached(error) => self.retry(error, MIN_DELAY, context),
         }
         None
     }

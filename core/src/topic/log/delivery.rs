@@ -47,7 +47,7 @@ pub enum Source {
 
 /// The result of one [`Published`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub enum MessageOutcome {
     /// The handler has run, and its turn is committed.
     Handled,
     /// The subscriber has committed all messages up to this one.
@@ -79,7 +79,7 @@ pub struct Report {
     /// The number of messages whose handler has succeeded.
     pub(super) handled: usize,
     /// The messages after `passed`.
-    pub(super) remaining: Vec<(Entry, Outcome)>,
+    pub(super) remaining: Vec<(Entry, MessageOutcome)>,
     /// When the last message of the delivery was published.
     pub(super) published: Option<u64>,
     /// Why the messages could not be read.
@@ -118,7 +118,7 @@ impl Delivery {
 
     /// The report with the outcome of each of the [`calls`](Self::calls).
     #[must_use]
-    pub fn report(&self, calls: &[Published], outcomes: Vec<Outcome>) -> Report {
+    pub fn report(&self, calls: &[Published], outcomes: Vec<MessageOutcome>) -> Report {
         let mut report = self.empty_report();
         if let Source::Stored { last, .. } = &self.source
             && calls.is_empty()
@@ -128,11 +128,11 @@ impl Delivery {
         }
         for (Published { entry, .. }, outcome) in calls.iter().zip(outcomes) {
             match outcome {
-                Outcome::Handled => {
+                MessageOutcome::Handled => {
                     report.handled += 1;
                     report.passed = report.passed.max(Some(entry.number));
                 }
-                Outcome::Passed(number) => report.passed = report.passed.max(Some(number)),
+                MessageOutcome::Passed(number) => report.passed = report.passed.max(Some(number)),
                 outcome => report.remaining.push((entry.clone(), outcome)),
             }
         }

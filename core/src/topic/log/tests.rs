@@ -31,7 +31,7 @@ enum Defect {
 }
 
 /// A delivery, and the answers so far.
-struct Flight(Delivery, Vec<Published>, Vec<Option<Outcome>>);
+struct Flight(Delivery, Vec<Published>, Vec<Option<MessageOutcome>>);
 
 struct World {
     random: u64,
@@ -230,8 +230,8 @@ impl World {
             let at = if self.fails(4) { self.below(self.network.len()) } else { 0 };
             let (flight, index, to, call) = self.network.remove(at);
             let silence = match self.defect {
-                Some(Defect::TrustsSilence) => Outcome::Passed(call.entry.number),
-                _ => Outcome::Unanswered("timeout".into()),
+                Some(Defect::TrustsSilence) => MessageOutcome::Passed(call.entry.number),
+                _ => MessageOutcome::Unanswered("timeout".into()),
             };
             let outcome = if self.fails(15) {
                 silence
@@ -251,7 +251,7 @@ impl World {
         }
     }
 
-    fn receive(&mut self, to: usize, mut call: Published) -> Outcome {
+    fn receive(&mut self, to: usize, mut call: Published) -> MessageOutcome {
         let mut turn = Transaction::default();
         let value = str::from_utf8(&call.entry.message).unwrap().parse().unwrap();
         if self.defect == Some(Defect::IgnoresOrder) {
@@ -268,17 +268,17 @@ impl World {
                 assert_eq!(call.message, format!("{{\"news\":{value}}}"));
                 *self.runs.entry((to, value)).or_default() += 1;
                 if self.fails(10) {
-                    return Outcome::Failed("failure".into());
+                    return MessageOutcome::Failed("failure".into());
                 } else if self.fails(20) {
-                    return Outcome::Refused("refusal".into());
+                    return MessageOutcome::Refused("refusal".into());
                 }
                 self.committed[to].push(value);
-                Outcome::Handled
+                MessageOutcome::Handled
             }
-            Admission::Passed(position) => Outcome::Passed(position),
-            Admission::Early => Outcome::Early,
-            Admission::Defer => Outcome::Defer,
-            Admission::Unsubscribed => Outcome::Unsubscribed,
+            Admission::Passed(position) => MessageOutcome::Passed(position),
+            Admission::Early => MessageOutcome::Early,
+            Admission::Defer => MessageOutcome::Defer,
+            Admission::Unsubscribed => MessageOutcome::Unsubscribed,
         };
         if turn.rows.keys().any(|key| Table::DeadLetters.has(key)) {
             self.committed[to].push(value);
@@ -404,7 +404,7 @@ fn delivering(messages: u64) -> (Log, Delivery) {
 }
 
 /// Reports the outcome of a delivery's first call.
-fn answer(log: &mut Log, delivery: &Delivery, outcome: Outcome, now: u64) -> Step {
+fn answer(log: &mut Log, delivery: &Delivery, outcome: MessageOutcome, now: u64) -> Step {
     let report = delivery.report(&delivery.calls(&topic(), Vec::new()).unwrap(), vec![outcome]);
     log.step(&mut vec![report], now, &mut Transaction::<()>::default()).unwrap()
 }
@@ -417,7 +417,7 @@ fn probes_that_fail_for_a_day_end_in_a_dead_letter() {
     let mut waits = Vec::new();
     let rejection = |delivery: &Delivery| delivery.calls(&topic(), Vec::new()).unwrap().remove(0).rejection;
     while rejection(&delivery).is_none() {
-        let mut step = answer(&mut log, &delivery, Outcome::Failed("broken".into()), now);
+        let mut step = answer(&mut log, &delivery, MessageOutcome::Failed("broken".into()), now);
         if step.deliveries.is_empty() {
             let next = log.subscribers.values().next().unwrap().retry_at;
             waits.push(next - now);
@@ -429,21 +429,21 @@ fn probes_that_fail_for_a_day_end_in_a_dead_letter() {
     assert!(matches!(waits[..], [4_000, 8_000..=12_000, 16_000..=24_000, .., 400_000..=600_000]), "{waits:?}");
     assert!((DAY..DAY + 600_000).contains(&now), "{now}");
     // The next message is as old, and gets one attempt.
-    let next = answer(&mut log, &delivery, Outcome::Passed(1), now).deliveries.remove(0);
+    let next = answer(&mut log, &delivery, MessageOutcome::Passed(1), now).deliveries.remove(0);
     assert_eq!(rejection(&next), None);
-    let next = answer(&mut log, &next, Outcome::Failed("still broken".into()), now).deliveries.remove(0);
+    let next = answer(&mut log, &next, MessageOutcome::Failed("still broken".into()), now).deliveries.remove(0);
     assert_eq!(rejection(&next).as_deref(), Some("still broken"));
 }
 
 #[test]
 fn old_message_survives_a_few_failures() {
     let (mut log, delivery) = delivering(1);
-    let call = deferral(&mut log, &delivery, Outcome::Failed("once".into()), 2 * DAY).unwrap();
+    let call = deferral(&mut log, &delivery, MessageOutcome::Failed("once".into()), 2 * DAY).unwrap();
     assert_eq!((call.next, call.failures, &*call.last_error), (2 * DAY + 1_000, 1, "once"));
 }
 
 /// Like [`answer`], but returns the call if the message is deferred.
-fn deferral(log: &mut Log, delivery: &Delivery, outcome: Outcome, now: u64) -> Option<StoredCall> {
+fn deferral(log: &mut Log, delivery: &Delivery, outcome: MessageOutcome, now: u64) -> Option<StoredCall> {
     let report = delivery.report(&delivery.calls(&topic(), Vec::new()).unwrap(), vec![outcome]);
     let mut turn = Transaction::<()>::default();
     log.step(&mut vec![report], now, &mut turn).unwrap();
@@ -452,7 +452,7 @@ fn deferral(log: &mut Log, delivery: &Delivery, outcome: Outcome, now: u64) -> O
 
 #[test]
 fn only_a_long_silence_defers_a_message() {
-    for outcome in [Outcome::Unreached("down".into()), Outcome::Unanswered("late".into())] {
+    for outcome in [MessageOutcome::Unreached("down".into()), MessageOutcome::Unanswered("late".into())] {
         for (now, failures) in [(9_999, None), (10_000, Some(0))] {
             let (mut log, delivery) = delivering(1);
             assert_eq!(deferral(&mut log, &delivery, outcome.clone(), now).map(|call| call.failures), failures);
@@ -463,14 +463,14 @@ fn only_a_long_silence_defers_a_message() {
 #[test]
 fn early_first_message_is_sent_again_without_an_event() {
     let (mut log, delivery) = delivering(1);
-    let step = answer(&mut log, &delivery, Outcome::Early, 20_000);
+    let step = answer(&mut log, &delivery, MessageOutcome::Early, 20_000);
     assert_eq!((step.next, step.events), (Some(20_100), Vec::new()));
 }
 
 #[test]
 fn new_handler_takes_over_a_deferred_message() {
     let (mut log, delivery) = delivering(1);
-    deferral(&mut log, &delivery, Outcome::Failed("no such method".into()), 0).unwrap();
+    deferral(&mut log, &delivery, MessageOutcome::Failed("no such method".into()), 0).unwrap();
     let mut turn = Transaction::<()>::default();
     log.subscribe(Subscription { method: "renamed".into(), ..subscription(0) }, &mut turn).unwrap();
     assert!(matches!(turn.calls(), [Outgoing::CancelDeferred(_)]));
@@ -487,7 +487,7 @@ fn waiting_topic_resumes_rarely_until_it_has_work() {
         calls => panic!("{calls:?}"),
     };
     let (mut log, delivery) = delivering(1);
-    deferral(&mut log, &delivery, Outcome::Defer, 0).unwrap();
+    deferral(&mut log, &delivery, MessageOutcome::Defer, 0).unwrap();
     let turn = &mut Transaction::default();
     log.resume(2_000, turn).unwrap();
     log.publish([entry(2, true)], 3_000, turn).unwrap();
@@ -502,7 +502,7 @@ fn waiting_topic_resumes_rarely_until_it_has_work() {
 fn discard_stops_a_late_delivery_and_keeps_a_later_position() {
     let (mut log, delivery) = delivering(1);
     let late = delivery.calls(&topic(), Vec::new()).unwrap().remove(0);
-    let call = deferral(&mut log, &delivery, Outcome::Defer, 0).unwrap();
+    let call = deferral(&mut log, &delivery, MessageOutcome::Defer, 0).unwrap();
     let row = (deferred_key(&grain(0), &topic()), call.encode_to_vec().into());
     let stored = crate::transaction::Entry::all(vec![row]).next().unwrap();
     let discard = |world: &mut World| {
@@ -514,7 +514,7 @@ fn discard_stops_a_late_delivery_and_keeps_a_later_position() {
     let mut world = World { is_healed: true, ..World::new(0, None) };
     world.subscribe(0);
     discard(&mut world);
-    assert_eq!(world.receive(0, late.clone()), Outcome::Passed(1));
+    assert_eq!(world.receive(0, late.clone()), MessageOutcome::Passed(1));
     world.receive(0, Published { entry: Entry { number: 2, ..entry(2, true) }, ..late });
     discard(&mut world);
     assert_eq!(world.position(0), Some(2));
@@ -523,7 +523,7 @@ fn discard_stops_a_late_delivery_and_keeps_a_later_position() {
 #[test]
 fn rows_of_a_deferred_message_never_change() {
     let (mut log, delivery) = delivering(1);
-    let call = deferral(&mut log, &delivery, Outcome::Defer, 0).unwrap();
+    let call = deferral(&mut log, &delivery, MessageOutcome::Defer, 0).unwrap();
     let message = b"\x0a\x1d\x0a\x0atyped/news\x12\x0fgristmill/topic\x10\x01\x1a\x04read\x22\x0a{\"news\":1}";
     assert_eq!((&*call.method, &*call.message), ("+deferred", &message[..]));
     // A message without an id has the turn id that version 0.1.2 computes.
@@ -549,7 +549,7 @@ fn late_report_does_not_end_a_renewed_subscription() {
         if renews {
             log.subscribe(subscription(0), &mut Transaction::<()>::default()).unwrap();
         }
-        let step = answer(&mut log, &delivery, Outcome::Unsubscribed, 0);
+        let step = answer(&mut log, &delivery, MessageOutcome::Unsubscribed, 0);
         let expected = usize::from(renews);
         assert_eq!((log.subscribers().count(), step.deliveries.len(), log.has_backlog()), (expected, expected, renews));
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use gristmill_core::membership::Config;
-use gristmill_core::membership::witness::{Motion, Operation, Outcome, Roster};
+use gristmill_core::membership::witness::{Motion, Operation, OperationOutcome, Roster};
 use rand::RngExt;
 
 use super::{SlowDatabase, Step, World};
@@ -42,14 +42,14 @@ impl World {
         assert_eq!(self.processes[process].operation.replace(number), None, "one operation at a time");
         let sender = &mut self.processes[process];
         let Some(operation) = sender.injector.operation(&sender.machine, operation) else {
-            self.after(Config::lan().witness_interval(), Step::Complete(process, number, Outcome::Conflict));
+            self.after(Config::lan().witness_interval(), Step::Complete(process, number, OperationOutcome::Conflict));
             return;
         };
 
         // An operation on a broken link fails at once, or hangs.
         let fails_at_once = !self.connects(host, Plan::DATABASE) && self.rng.random();
         let timeout = if fails_at_once { Duration::from_millis(1) } else { Config::lan().witness_timeout() };
-        self.after(timeout, Step::Complete(process, number, Outcome::Failed("no answer".into())));
+        self.after(timeout, Step::Complete(process, number, OperationOutcome::Failed("no answer".into())));
         if let [Some(latency), _] = self.network.transmit(&mut self.rng, host, Plan::DATABASE) {
             let after = latency + self.slowness(process);
             self.after(after, Step::Apply(process, number, operation));
@@ -62,14 +62,14 @@ impl World {
         let version = self.databases[index].version();
         let before = self.databases[index].roster();
         let outcome = match operation {
-            Operation::Load => Outcome::Stored { version, roster: before },
+            Operation::Load => OperationOutcome::Stored { version, roster: before },
             Operation::Replace { expected, roster } => {
                 let is_verdict = roster.members.len() < before.members.len();
                 if expected == version || is_verdict && self.defect == Some(Defect::BlindVerdict) {
                     self.write(process, number, &before, &roster);
-                    Outcome::Stored { version: Some(number), roster }
+                    OperationOutcome::Stored { version: Some(number), roster }
                 } else {
-                    Outcome::Conflict
+                    OperationOutcome::Conflict
                 }
             }
         };
@@ -101,12 +101,12 @@ impl World {
         }
     }
 
-    pub(super) fn complete(&mut self, number: usize, operation: u64, outcome: Outcome) {
+    pub(super) fn complete(&mut self, number: usize, operation: u64, outcome: OperationOutcome) {
         let process = &mut self.processes[number];
         if process.operation.take_if(|pending| *pending == operation).is_none() {
             return;
         }
-        if let Outcome::Stored { roster: Roster { motion: Some(motion), .. }, .. } = &outcome {
+        if let OperationOutcome::Stored { roster: Roster { motion: Some(motion), .. }, .. } = &outcome {
             process.read_of.entry((motion.by, motion.number)).or_insert(self.now);
         }
         self.run(number, |process, now, out| process.injector.complete(&mut process.machine, now, outcome, out));

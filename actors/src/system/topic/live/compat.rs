@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use gristmill_core::Member;
 use gristmill_core::topic::live::{Delivery, LiveTopic, Publication, Publisher};
-use gristmill_core::topic::log::{Outcome, Publish};
+use gristmill_core::topic::log::{MessageOutcome, Publish};
 use gristmill_core::topic::{DeliveryStatus, PublishReceipt, Subscriber};
 use gristmill_messages::cluster::{
     PubSubBatchTransport, PublicationsResponse, PublishResponse, SubscribeResponse, UnsubscribeResponse,
@@ -148,19 +148,19 @@ pub(super) fn serve(topic: &mut LiveTopic, request: TopicRequest) -> Result<Repl
 }
 
 /// Delivers messages to a node that has subscribed as to an untyped topic.
-pub(super) async fn deliver(cluster: &ClusterContext, topic: &str, delivery: &Delivery) -> Outcome {
-    let Ok(node) = delivery.node().parse() else { return Outcome::Unreached("an invalid node id".into()) };
+pub(super) async fn deliver(cluster: &ClusterContext, topic: &str, delivery: &Delivery) -> MessageOutcome {
+    let Ok(node) = delivery.node().parse() else { return MessageOutcome::Unreached("an invalid node id".into()) };
     // A client connects only once it has noticed the move.
     if !untyped::is_reachable(cluster, node) {
-        return Outcome::Early;
+        return MessageOutcome::Early;
     }
 
     let batch = vec![json_batch(delivery.messages.iter().map(|message| &message.json)).into()];
     let accepted = untyped::deliver(cluster, &Subscriber::Member(node), &protocol::grain(topic).identity, batch).await;
     match accepted.status {
-        DeliveryStatus::Delivered => Outcome::Handled,
-        DeliveryStatus::NoLongerReachable => Outcome::Early,
-        status => Outcome::Unanswered(format!("{status:?}")),
+        DeliveryStatus::Delivered => MessageOutcome::Handled,
+        DeliveryStatus::NoLongerReachable => MessageOutcome::Early,
+        status => MessageOutcome::Unanswered(format!("{status:?}")),
     }
 }
 

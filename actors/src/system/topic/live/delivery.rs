@@ -3,7 +3,7 @@
 
 use gristmill_core::departure::Activity;
 use gristmill_core::topic::live::{Delivery, Loss};
-use gristmill_core::topic::log::Outcome;
+use gristmill_core::topic::log::MessageOutcome;
 use gristmill_messages::logging;
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
@@ -36,7 +36,8 @@ async fn deliver(cluster: &ClusterContext, topic: &str, delivery: &Delivery) {
     let began = Instant::now();
     let sent = InternalCaller::Topic.scope(send(cluster, topic, delivery));
     let outcomes = cluster.original_node().departure.during(Activity::Deliveries, sent).await;
-    let aborted = || vec![Outcome::Unanswered("the member of the topic has shut down".into()); delivery.messages.len()];
+    let aborted =
+        || vec![MessageOutcome::Unanswered("the member of the topic has shut down".into()); delivery.messages.len()];
     let outcomes = outcomes.unwrap_or_else(aborted);
 
     let mut losses = Vec::new();
@@ -52,7 +53,7 @@ async fn deliver(cluster: &ClusterContext, topic: &str, delivery: &Delivery) {
     }
 }
 
-async fn send(cluster: &ClusterContext, topic: &str, delivery: &Delivery) -> Vec<Outcome> {
+async fn send(cluster: &ClusterContext, topic: &str, delivery: &Delivery) -> Vec<MessageOutcome> {
     match &delivery.subscription {
         Some(subscription) => {
             call_handlers(cluster, &subscription.grain, &delivery.calls(&typed(topic), subscription)).await

@@ -273,7 +273,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         rule: "subscriber_misses_no_durable_message",
         file: "actors/src/system/topic/handlers.rs",
         text: "Err(error) if is_reached &&",
-        replacement: "Err(_) if $ON => Outcome::Handled, $0",
+        replacement: "Err(_) if $ON => MessageOutcome::Handled, $0",
     },
     // A subscriber does not recognize a message that it has handled.
     Defect {
