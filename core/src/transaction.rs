@@ -64,7 +64,7 @@ pub use self::changes::{DurableCallStatus, Entry};
 pub use self::delivery::reader::MAX_WINDOW;
 pub use self::interface::{CommitError, Effect, Environment, Event, Input, Load, Scan};
 pub use self::machine::{Machine, Out};
-pub use self::outcome::{CallEvent, Outcome, Rejection, Verdict};
+pub use self::outcome::{CallEvent, Rejection, TurnOutcome, Verdict};
 pub use self::refusals::RefusalLog;
 pub(crate) use self::retry::truncated;
 pub use self::row_read::{RowRead, RowScan};

@@ -8,7 +8,7 @@ pub(crate) mod write;
 
 use bytes::Bytes;
 use gristmill_core::transaction::AtomicKeys;
-use gristmill_core::transaction::atomic::{Mode, Part};
+use gristmill_core::transaction::atomic::{Mode, PartOptions};
 use gristmill_messages::ClusterIdentity;
 use prost::Message;
 
@@ -60,7 +60,7 @@ pub(crate) struct AtomicCall {
     /// The index of each visit's argument.
     #[prost(uint32, repeated, tag = "16")]
     pub(crate) order: Vec<u32>,
-    /// See [`Part::checks_absence`].
+    /// See [`PartOptions::checks_absence`].
     #[prost(bool, tag = "17")]
     pub(crate) checks_absence: bool,
     /// The receiver only has to be active.
@@ -109,8 +109,8 @@ impl AtomicCall {
         !self.digest.is_empty()
     }
 
-    pub(crate) fn part(&self) -> Part {
-        Part { checks_absence: self.checks_absence, ..Part::new(self.mode(), self.position()) }
+    pub(crate) fn part(&self) -> PartOptions {
+        PartOptions { checks_absence: self.checks_absence, ..PartOptions::new(self.mode(), self.position()) }
     }
 
     /// The keys of the later parts, if this attempt has found no answer so far.

@@ -8,12 +8,13 @@ mod footprint;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill_core::transaction::{CommitError, Outcome, Rejection};
+use gristmill_core::transaction::{CommitError, Rejection, TurnOutcome};
 use gristmill_messages::{ActivationId, ClusterIdentity};
 use gristmill_storage::{Sql, StorageError};
 use tokio::time::{Instant, sleep};
 
 use self::footprint::Footprint;
+use crate::call::outcome::Outcome;
 use crate::call::{Envelope, ErrorCode, GrainError, Reply};
 use crate::node::Node;
 use crate::node::context::ClusterContext;
@@ -74,7 +75,7 @@ impl GrainBackend {
             let statements: Vec<_> = sql.iter().take(10).map(Sql::text).collect();
             warn_throttled!(node, identity = %self.grain, %error, ?statements, "a turn failed to commit");
         }
-        node.telemetry.failure(&self.grain, "", crate::call::outcome::Outcome::of(error), error);
+        node.telemetry.failure(&self.grain, "", Outcome::of(error), error);
     }
 
     /// Fails unless this member still holds its lease, or soon regains it. Otherwise the commit may have been applied
@@ -93,13 +94,13 @@ impl GrainBackend {
         Ok(())
     }
 
-    pub(super) fn outcome_of(&self, answer: &Result<Reply, GrainError>, is_interrupted: bool) -> Outcome {
+    pub(super) fn outcome_of(&self, answer: &Result<Reply, GrainError>, is_interrupted: bool) -> TurnOutcome {
         match answer {
-            Ok(Reply { message, data }) => Outcome::Returned { name: message.as_str().into(), data: data.clone() },
+            Ok(Reply { message, data }) => TurnOutcome::Returned { name: message.as_str().into(), data: data.clone() },
             Err(error) if is_interrupted && !error.is_final() && error.code != ErrorCode::Panicked => {
                 let node = self.node();
                 warn_throttled!(node, identity = %self.grain, %error, "a turn failed because of the storage backend");
-                Outcome::Interrupted
+                TurnOutcome::Interrupted
             }
             Err(error) => outcome_of_error(error),
         }
@@ -118,10 +119,10 @@ impl GrainBackend {
     }
 }
 
-pub(super) fn outcome_of_error(error: &GrainError) -> Outcome {
+pub(super) fn outcome_of_error(error: &GrainError) -> TurnOutcome {
     if !error.is_final() {
-        return Outcome::Failed(error.to_string());
+        return TurnOutcome::Failed(error.to_string());
     }
     let GrainError { code, message, details } = error.clone();
-    Outcome::Rejected(Rejection { code: code.as_str().into(), message, details })
+    TurnOutcome::Rejected(Rejection { code: code.as_str().into(), message, details })
 }

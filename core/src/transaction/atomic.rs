@@ -54,7 +54,7 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
-pub use self::visit::{Answer, Mode, Part, PassBack, Returned, owns_key};
+pub use self::visit::{Answer, Mode, PartOptions, PassBack, Returned, owns_key};
 pub use self::wait::{Stage, WaitLimit, wait_limit};
 use super::stored::commit::{RowChange, Write};
 use super::stored::format::{StoredAnswer, encoded, hash_128};

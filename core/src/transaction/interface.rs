@@ -13,7 +13,7 @@ use gristmill_messages::{ClusterIdentity, MemberId};
 
 use super::batch::idempotency::IdempotencyKey;
 use super::batch::turn::Transaction;
-use super::outcome::{CallEvent, Outcome, Verdict};
+use super::outcome::{CallEvent, TurnOutcome, Verdict};
 use super::stored::commit::{Appended, NewData, RowChange, Rows, Write};
 use super::stored::format::{Due, StoredCall};
 use super::{atomic, recovery, write_behind};
@@ -48,7 +48,7 @@ pub enum Input<C, S, E> {
     /// A call with an idempotency key is first in the mailbox.
     KeyedCall(IdempotencyKey, C),
     /// A method has finished. A non-transactional turn has no transaction.
-    TurnEnded(C, Outcome, Option<Box<Transaction<S>>>),
+    TurnEnded(C, TurnOutcome, Option<Box<Transaction<S>>>),
     /// A read waits for a stored snapshot. It may arrive at any time, also while a turn runs. After any verdict but
     /// [`Verdict::Read`] it can be repeated, on this activation if the machine is still open.
     Read(C),
@@ -87,7 +87,7 @@ pub enum CommitError<E> {
     /// The commit may have been applied, or may still be.
     Unknown(E),
     /// The database rejected a user's statement. Nothing was stored, and the turn has this outcome instead.
-    Statement(E, Outcome),
+    Statement(E, TurnOutcome),
 }
 
 /// The purpose of a scan. At most one of each is in flight.

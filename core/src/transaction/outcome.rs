@@ -12,7 +12,7 @@ use super::stored::format::{StoredAnswer, StoredCall};
 
 /// The outcome of a method.
 #[derive(Debug, Clone)]
-pub enum Outcome {
+pub enum TurnOutcome {
     /// It returned a reply.
     Returned {
         /// The name of the message.

@@ -108,8 +108,8 @@ fn grain(name: &str) -> ClusterIdentity {
     ClusterIdentity::new("account", name)
 }
 
-fn returned() -> Outcome {
-    Outcome::Returned { name: String::new(), data: Bytes::new().into() }
+fn returned() -> TurnOutcome {
+    TurnOutcome::Returned { name: String::new(), data: Bytes::new().into() }
 }
 
 fn state(data: Text) -> NewData {
@@ -185,7 +185,7 @@ fn failed_turn_stores_nothing_and_reloads() {
     let mut alice = Activation::loaded();
     let mut transaction = Box::<Transaction<Text>>::default();
     transaction.save(state("a"), vec![]);
-    let ended = Input::TurnEnded("a", Outcome::Failed("bug".into()), Some(transaction));
+    let ended = Input::TurnEnded("a", TurnOutcome::Failed("bug".into()), Some(transaction));
     assert_eq!(alice.step(ended), [Reload, Reply("a", Confirmed)]);
 }
 
@@ -204,7 +204,7 @@ fn rejected_sql_fails_only_its_own_turn() {
     let mut alice = Activation::loaded();
     alice.turn("sql", |turn| turn.execute("INSERT", 6).unwrap());
     alice.prepare();
-    let rejected = CommitError::Statement("unique", Outcome::Rejected(Rejection::default()));
+    let rejected = CommitError::Statement("unique", TurnOutcome::Rejected(Rejection::default()));
     assert_eq!(alice.not_confirmed(rejected), [Reply("sql", Failed("unique")), Reload]);
     assert_eq!(alice.write("b"), [Prepare]);
     assert_eq!(alice.prepare(), [Commit(saves(LOADED, 2, "b"))]);

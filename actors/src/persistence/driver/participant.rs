@@ -7,9 +7,9 @@ mod wait;
 use std::mem::take;
 use std::sync::{Arc, Weak};
 
-use gristmill_core::transaction::atomic::{Answer, Part, PassBack, Returned, Stage};
+use gristmill_core::transaction::atomic::{Answer, PartOptions, PassBack, Returned, Stage};
 use gristmill_core::transaction::recovery::Durability;
-use gristmill_core::transaction::{AtomicKeys, Outcome, Verdict};
+use gristmill_core::transaction::{AtomicKeys, TurnOutcome, Verdict};
 use gristmill_messages::Payload;
 use gristmill_storage::StorageError;
 use smol_str::SmolStr;
@@ -130,7 +130,8 @@ impl Participant<'_> {
             checked => checked,
         };
         if checked.as_ref().is_err_and(|error| !is_refusal(error)) {
-            self.pipeline.turn(|turn| turn.transaction.set_part(Part { stores_refusal: false, ..visit.call.part() }));
+            self.pipeline
+                .turn(|turn| turn.transaction.set_part(PartOptions { stores_refusal: false, ..visit.call.part() }));
         }
         checked
     }
@@ -263,7 +264,7 @@ impl Participant<'_> {
         let publications = turn.actions.as_mut().and_then(|actions| actions.take_publications());
         let caller = CommitWaiter { actions: turn.actions, ..CommitWaiter::new(None, WaiterKind::Part(Some(waiting))) };
         // The last grain fills in the results.
-        let outcome = Outcome::Returned { name: ATOMIC.into(), data: Payload::default() };
+        let outcome = TurnOutcome::Returned { name: ATOMIC.into(), data: Payload::default() };
         inner.read = Weak::new();
 
         let mut io = None;
@@ -364,7 +365,7 @@ fn classify(answer: &Result<Reply, GrainError>) -> Returned {
         Err(error) if error.is_denial() => Returned::Denial,
         Err(error) if error.code == ErrorCode::Aborted => Returned::Abort,
         Err(error) => match outcome_of_error(error) {
-            Outcome::Rejected(rejection) if is_refusal(error) => Returned::Refusal(rejection),
+            TurnOutcome::Rejected(rejection) if is_refusal(error) => Returned::Refusal(rejection),
             _ => Returned::Failure,
         },
     }

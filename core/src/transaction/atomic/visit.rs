@@ -16,7 +16,7 @@ pub enum Mode {
 
 /// Marks a [`Transaction`](crate::transaction::Transaction) as a part of an atomic call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Part {
+pub struct PartOptions {
     /// That of the attempt.
     pub mode: Mode,
     /// A refusal of the call is stored under the idempotency key of this turn.
@@ -84,7 +84,7 @@ impl Mode {
     }
 }
 
-impl Part {
+impl PartOptions {
     /// The part that is visited at this position.
     #[must_use]
     pub const fn new(mode: Mode, position: usize) -> Self {

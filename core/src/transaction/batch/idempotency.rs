@@ -17,7 +17,7 @@ use gristmill_messages::{ClusterIdentity, StableHasher};
 use prost::Message as _;
 
 use super::key_filter::KeyFilter;
-use crate::transaction::outcome::{Outcome, Rejection, Verdict};
+use crate::transaction::outcome::{Rejection, TurnOutcome, Verdict};
 use crate::transaction::stored::commit::Rows;
 use crate::transaction::stored::format::{OriginalHashes, REVOKED, StoredAnswer, encoded, hash_128};
 use crate::transaction::stored::keys::{self, Table};
@@ -98,12 +98,12 @@ impl IdempotencyKey {
     }
 
     /// The answer to store. None if the call may be attempted again.
-    pub(crate) fn answer(&self, outcome: Outcome, now: u64) -> Option<Bytes> {
+    pub(crate) fn answer(&self, outcome: TurnOutcome, now: u64) -> Option<Bytes> {
         let answer =
             StoredAnswer { answered: now, hash: self.hash, original: self.original, ..StoredAnswer::default() };
         let answer = match outcome {
-            Outcome::Returned { name, data } => StoredAnswer { reply: name, data: (&data).into(), ..answer },
-            Outcome::Rejected(Rejection { code, message, details }) => {
+            TurnOutcome::Returned { name, data } => StoredAnswer { reply: name, data: (&data).into(), ..answer },
+            TurnOutcome::Rejected(Rejection { code, message, details }) => {
                 // An empty code stands for success.
                 let error = if code.is_empty() { "FAILED_PRECONDITION".into() } else { code };
                 let mut refusals = self.refusals.clone();
@@ -113,7 +113,7 @@ impl IdempotencyKey {
                 }
                 StoredAnswer { error, problem: message, details, refusals, ..answer }
             }
-            Outcome::Failed(_) | Outcome::Interrupted => return None,
+            TurnOutcome::Failed(_) | TurnOutcome::Interrupted => return None,
         };
         Some(encoded(&answer))
     }

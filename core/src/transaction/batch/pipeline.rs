@@ -14,7 +14,7 @@ use super::deletion::Deletion;
 use super::hook::HookTurn;
 use super::idempotency::IdempotencyKey;
 use super::row_cache::{CacheSlot, RowCache};
-use crate::transaction::atomic::Part;
+use crate::transaction::atomic::PartOptions;
 use crate::transaction::changes::{Changes, Entry};
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::recovery::Receipt;
@@ -67,7 +67,7 @@ pub(crate) struct Batch<W, S> {
     /// Such a turn shares its batch with no other.
     pub(crate) hook: Option<HookTurn>,
     /// The same holds for a part of an atomic call.
-    pub(crate) part: Option<Part>,
+    pub(crate) part: Option<PartOptions>,
     /// That part changes nothing that a read could see.
     pub(crate) is_condition: bool,
     /// The batch has changes on which the replies of later turns depend.

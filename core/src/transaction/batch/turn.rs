@@ -11,7 +11,7 @@ use gristmill_messages::ClusterIdentity;
 use super::hook::{Hook, HookTurn};
 use super::pipeline::MAX_BYTES;
 use super::row_cache::RowCache;
-use crate::transaction::atomic::{InvalidPart, Mode, Part};
+use crate::transaction::atomic::{InvalidPart, Mode, PartOptions};
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::snapshot::Snapshot;
 use crate::transaction::stored::commit::{NewData, RowChange};
@@ -42,7 +42,7 @@ pub struct Transaction<S> {
     /// The index entries of the stored state, if the turn deletes its grain.
     pub(crate) deletes: Option<Vec<Bytes>>,
     pub(crate) hook: Option<HookTurn>,
-    pub(crate) part: Option<Part>,
+    pub(crate) part: Option<PartOptions>,
     /// For [`StoredCall::refusals`]. Unlike the rest, it counts if the turn fails.
     pub refusals: Vec<Bytes>,
     /// The memory of the grain may have changed.
@@ -180,7 +180,7 @@ impl<S> Transaction<S> {
     }
 
     /// Makes the turn a part of an atomic call.
-    pub const fn set_part(&mut self, part: Part) {
+    pub const fn set_part(&mut self, part: PartOptions) {
         self.part = Some(part);
     }
 

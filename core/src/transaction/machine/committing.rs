@@ -12,7 +12,7 @@ use crate::transaction::batch::pipeline::{Batch, BatchKind, BatchPhase, Cause};
 use crate::transaction::changes::{Changes, Entry, Stored};
 use crate::transaction::delivery::schedule;
 use crate::transaction::interface::{CommitError, Effect, Environment, Event, Load, Scan};
-use crate::transaction::outcome::{CallEvent, Outcome, Verdict};
+use crate::transaction::outcome::{CallEvent, TurnOutcome, Verdict};
 use crate::transaction::recovery;
 use crate::transaction::stored::commit::{Appended, RowChange, Rows, Write};
 use crate::transaction::stored::keys;
@@ -202,7 +202,14 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     }
 
     /// Undoes the only turn of the first batch, whose statement the database has rejected.
-    fn roll_back(&mut self, cause: Option<Box<Cause>>, outcome: Outcome, error: &E, now: u64, out: &mut Out<C, S, E>) {
+    fn roll_back(
+        &mut self,
+        cause: Option<Box<Cause>>,
+        outcome: TurnOutcome,
+        error: &E,
+        now: u64,
+        out: &mut Out<C, S, E>,
+    ) {
         let Some(Batch { waiters, base, .. }) = self.pipeline.take_first() else { return };
         self.snapshot = base;
         self.recovery.clear();

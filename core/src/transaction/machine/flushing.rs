@@ -7,7 +7,7 @@ use super::{Machine, Out, Status};
 use crate::transaction::batch::pipeline::{Batch, BatchKind};
 use crate::transaction::batch::turn::Transaction;
 use crate::transaction::interface;
-use crate::transaction::outcome::{Outcome, Verdict};
+use crate::transaction::outcome::{TurnOutcome, Verdict};
 use crate::transaction::snapshot::Snapshot;
 use crate::transaction::stored::commit::NewData;
 use crate::transaction::stored::format::JOB;
@@ -191,7 +191,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     /// The verdict for a turn that cannot commit, because the changes before it cannot be flushed.
     pub(super) fn blocked_by_unsaved(
         &self,
-        outcome: &Outcome,
+        outcome: &TurnOutcome,
         transaction: Option<&Transaction<S>>,
     ) -> Option<Verdict<E>> {
         let write_behind = self.write_behind.as_ref()?;
@@ -201,7 +201,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         write_behind.since()?;
         let Some(error) = write_behind.invalid() else { return Some(Verdict::Aborted) };
         let replaces_state = transaction.is_some_and(|it| it.state.is_some() || it.is_deletion());
-        let depends_on_state = matches!(outcome, Outcome::Returned { .. } | Outcome::Rejected(_));
+        let depends_on_state = matches!(outcome, TurnOutcome::Returned { .. } | TurnOutcome::Rejected(_));
         (depends_on_state && !replaces_state).then(|| Verdict::Failed(error.clone()))
     }
 

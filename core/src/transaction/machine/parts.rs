@@ -7,13 +7,13 @@ use alloc::boxed::Box;
 use alloc::vec;
 
 use super::{Machine, Out};
-use crate::transaction::atomic::{Answer, Mode, Part};
+use crate::transaction::atomic::{Answer, Mode, PartOptions};
 use crate::transaction::batch::atomic_keys::AtomicKeys;
 use crate::transaction::batch::idempotency::IdempotencyKey;
 use crate::transaction::batch::pipeline::{BatchKind, BatchPhase, Cause};
 use crate::transaction::batch::turn::Transaction;
 use crate::transaction::interface::{CommitError, Effect, Environment};
-use crate::transaction::outcome::{Outcome, Verdict};
+use crate::transaction::outcome::{TurnOutcome, Verdict};
 use crate::transaction::stored::commit::Write;
 
 impl<C, S: Clone, E: Clone> Machine<C, S, E> {
@@ -32,7 +32,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
 
     /// The key for [`Input::KeyedCall`](crate::transaction::Input::KeyedCall).
     #[must_use]
-    pub fn choose_key(&self, keys: &AtomicKeys, part: Part) -> IdempotencyKey {
+    pub fn choose_key(&self, keys: &AtomicKeys, part: PartOptions) -> IdempotencyKey {
         let answer_to = |key| self.lookups.as_ref()?.answer_to(key);
         // Version 0.1.4 may have stored a late refusal under the other form.
         let has_results = answer_to(&keys.own).is_some_and(|answer| answer.error.is_empty());
@@ -63,7 +63,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     pub(super) fn end_part(
         &mut self,
         caller: C,
-        outcome: Outcome,
+        outcome: TurnOutcome,
         mut transaction: Box<Transaction<S>>,
         now: u64,
         out: &mut Out<C, S, E>,
@@ -77,7 +77,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
             out.effect(Effect::Reply(caller, verdict));
             return;
         }
-        if !matches!(outcome, Outcome::Returned { .. }) {
+        if !matches!(outcome, TurnOutcome::Returned { .. }) {
             self.end_without_commit(caller, cause.filter(|_| part.stores_refusal), outcome, now, out);
             return;
         }
@@ -100,7 +100,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
 
     /// Passes the first batch on, whose rows are known. An activation that is ending could not wait for the answer.
     #[cold]
-    pub(super) fn forward(&mut self, part: Part, now: u64, out: &mut Out<C, S, E>) {
+    pub(super) fn forward(&mut self, part: PartOptions, now: u64, out: &mut Out<C, S, E>) {
         if !self.is_open() {
             self.undo_part(out);
             return;
@@ -147,11 +147,11 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
             }
             (Answer::Refused(rejection), _) => {
                 let cause = self.undo_part(out).filter(|_| part.stores_refusal);
-                self.end_without_commit(caller, cause, Outcome::Rejected(rejection), now, out);
+                self.end_without_commit(caller, cause, TurnOutcome::Rejected(rejection), now, out);
             }
             (Answer::Failed, _) | (Answer::Succeeded, Mode::Read | Mode::Duplicate) => {
                 self.undo_part(out);
-                self.end_without_commit(caller, None, Outcome::Interrupted, now, out);
+                self.end_without_commit(caller, None, TurnOutcome::Interrupted, now, out);
             }
         }
     }
@@ -177,7 +177,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         &mut self,
         caller: C,
         cause: Option<Box<Cause>>,
-        outcome: Outcome,
+        outcome: TurnOutcome,
         now: u64,
         out: &mut Out<C, S, E>,
     ) {
@@ -185,7 +185,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
             out.effect(Effect::Reply(caller, Verdict::Aborted));
             return;
         }
-        let stores_refusal = cause.is_some() && matches!(outcome, Outcome::Rejected(_));
+        let stores_refusal = cause.is_some() && matches!(outcome, TurnOutcome::Rejected(_));
         if stores_refusal {
             self.record(cause, outcome, None, now);
             self.reply_after_turns((caller, Verdict::Confirmed), out);

@@ -16,7 +16,7 @@ use crate::transaction::batch::pipeline::{Batch, BatchKind, Cause};
 use crate::transaction::batch::turn::{Outgoing, Transaction};
 use crate::transaction::changes::{Entry, Stored};
 use crate::transaction::interface::{Effect, Scan};
-use crate::transaction::outcome::{Outcome, Verdict};
+use crate::transaction::outcome::{TurnOutcome, Verdict};
 use crate::transaction::retry;
 use crate::transaction::stored::commit::{NewData, RowChange};
 use crate::transaction::stored::format::{Sequence, StoredCall};
@@ -160,7 +160,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     pub(super) fn end_turn(
         &mut self,
         caller: C,
-        outcome: Outcome,
+        outcome: TurnOutcome,
         transaction: Option<Box<Transaction<S>>>,
         now: u64,
         out: &mut Out<C, S, E>,
@@ -174,11 +174,11 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         }
         let has_saved = take(&mut self.has_saved);
         if self.is_suspended {
-            self.record(cause, Outcome::Interrupted, None, now);
+            self.record(cause, TurnOutcome::Interrupted, None, now);
             out.effect(Effect::Reply(caller, Verdict::Aborted));
             return;
         }
-        let has_succeeded = matches!(outcome, Outcome::Returned { .. });
+        let has_succeeded = matches!(outcome, TurnOutcome::Returned { .. });
         if self.is_open() && !has_succeeded && transaction.as_ref().is_some_and(|transaction| transaction.is_dirty) {
             self.reload(out);
         }
@@ -205,7 +205,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
             return;
         }
         if let Some(verdict) = self.blocked_by_unsaved(&outcome, transaction.as_deref()) {
-            self.record(cause, Outcome::Interrupted, None, now);
+            self.record(cause, TurnOutcome::Interrupted, None, now);
             out.effect(Effect::Reply(caller, verdict));
             return;
         }
@@ -220,7 +220,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     pub(super) fn record(
         &mut self,
         cause: Option<Box<Cause>>,
-        outcome: Outcome,
+        outcome: TurnOutcome,
         transaction: Option<Box<Transaction<S>>>,
         now: u64,
     ) {
@@ -234,7 +234,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
             || self.serves_from_memory() && !self.recovery.is_in_burst(now);
         let kind = if is_exclusive { BatchKind::Exclusive(None) } else { BatchKind::Shared };
         match cause.as_deref() {
-            Some(Cause::Durable(entry)) if matches!(outcome, Outcome::Interrupted) => {
+            Some(Cause::Durable(entry)) if matches!(outcome, TurnOutcome::Interrupted) => {
                 self.interrupt(entry);
                 return;
             }
@@ -298,14 +298,16 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         }
     }
 
-    fn record_call(&mut self, entry: &Entry, outcome: Outcome, kind: BatchKind, now: u64) {
+    fn record_call(&mut self, entry: &Entry, outcome: TurnOutcome, kind: BatchKind, now: u64) {
         let Batch { number, changes, events, .. } = self.pipeline.open(kind);
         match outcome {
-            Outcome::Rejected(rejection) => {
+            TurnOutcome::Rejected(rejection) => {
                 events.push(retry::reject(changes, entry, alloc::format!("{rejection}"), now))
             }
-            Outcome::Failed(error) => events.push(retry::fail(changes, entry, error, now, next(&mut self.sequence))),
-            Outcome::Returned { .. } | Outcome::Interrupted => {
+            TurnOutcome::Failed(error) => {
+                events.push(retry::fail(changes, entry, error, now, next(&mut self.sequence)))
+            }
+            TurnOutcome::Returned { .. } | TurnOutcome::Interrupted => {
                 changes.finish(entry);
                 if let Some(message) = DeferredMessage::of(&entry.call) {
                     changes.send(&subscription::resumption(entry.call.target(), &message, 0, now));

@@ -1,7 +1,7 @@
 use prost::Message as _;
 
 use super::*;
-use crate::transaction::atomic::{Answer, Mode, Part};
+use crate::transaction::atomic::{Answer, Mode, PartOptions};
 use crate::transaction::recovery::{self, Durability, Resolution};
 
 const CHECK: Effect<Text, Text, Text> = Effect::Load(Load::Check(0));
@@ -17,7 +17,7 @@ impl Activation {
 
     /// Ends a part that changes nothing, and returns what it forwards.
     fn read_part(&mut self, mode: Mode) -> Effects {
-        assert_eq!(self.turn("part", |turn| turn.set_part(Part::new(mode, 1))), [Prepare]);
+        assert_eq!(self.turn("part", |turn| turn.set_part(PartOptions::new(mode, 1))), [Prepare]);
         self.prepare()
     }
 
@@ -25,7 +25,7 @@ impl Activation {
     fn forwarded() -> Self {
         let mut this = Self::stored_struct(Some(LOADED));
         this.turn("part", |turn| {
-            turn.set_part(Part::new(Mode::Commit, 1));
+            turn.set_part(PartOptions::new(Mode::Commit, 1));
             turn.save(state("new"), vec![]);
             turn.set_snapshot(Snapshot::new("new"));
         });
@@ -97,7 +97,8 @@ fn reads_pass_a_condition_and_its_fence() {
 #[test]
 fn condition_gets_a_record_for_an_older_member() {
     let mut alice = Activation::stored_struct(None);
-    alice.turn("part", |turn| turn.set_part(Part { checks_absence: false, ..Part::new(Mode::Commit, 1) }));
+    alice
+        .turn("part", |turn| turn.set_part(PartOptions { checks_absence: false, ..PartOptions::new(Mode::Commit, 1) }));
     let new = NewState::Record(Record { version: version(1), schema: 0, data: Bytes::new() });
     let state = Some(StateChange { grain: grain("alice"), old: None, new });
     assert_eq!(alice.forwarded_write().state, state);
@@ -107,7 +108,7 @@ fn condition_gets_a_record_for_an_older_member() {
 fn part_without_a_record_is_fenced_by_a_row_outside_its_grain() {
     let mut alice = Activation::stored_struct(None);
     alice.turn("part", |turn| {
-        turn.set_part(Part::new(Mode::Commit, 1));
+        turn.set_part(PartOptions::new(Mode::Commit, 1));
         turn.save(state("new"), vec![]);
     });
     let [(receipt, _)] = &alice.forwarded_write().rows[..] else { panic!("the write has no single receipt") };
@@ -124,11 +125,12 @@ fn part_without_a_record_is_fenced_by_a_row_outside_its_grain() {
 #[test]
 fn only_a_first_grain_without_a_record_stores_both_keys() {
     let keys = AtomicKeys::new(&grain("alice"), "pay", "key", &[1; 16], true).unwrap();
-    let key =
-        |version, position| Activation::stored_struct(version).0.choose_key(&keys, Part::new(Mode::Commit, position));
+    let key = |version, position| {
+        Activation::stored_struct(version).0.choose_key(&keys, PartOptions::new(Mode::Commit, position))
+    };
     assert_eq!([key(Some(LOADED), 0), key(None, 1)], [keys.own.clone(), keys.own.clone()]);
 
-    let refusal = key(None, 0).answer(Outcome::Rejected(Rejection::default()), 0).unwrap();
+    let refusal = key(None, 0).answer(TurnOutcome::Rejected(Rejection::default()), 0).unwrap();
     let both = [keys.own.row.clone(), keys.other.row.clone()];
     assert!(key(None, 0).rows().eq(&both));
     assert_eq!(StoredAnswer::decode(refusal).unwrap().refusals, both);
@@ -182,14 +184,14 @@ fn closed_activation_still_fences() {
 fn results_outrank_a_late_refusal_under_the_other_key() {
     let keys = AtomicKeys::new(&grain("alice"), "pay", "key", &[1; 16], true).unwrap();
     for [stored, refused] in [[&keys.own, &keys.other], [&keys.other, &keys.own]] {
-        let results = stored.answer(Outcome::Returned { name: "".into(), data: Default::default() }, 0).unwrap();
-        let refusal = refused.answer(Outcome::Rejected(Rejection::default()), 0).unwrap();
+        let results = stored.answer(TurnOutcome::Returned { name: "".into(), data: Default::default() }, 0).unwrap();
+        let refusal = refused.answer(TurnOutcome::Rejected(Rejection::default()), 0).unwrap();
         let mut alice = Activation::stored_struct(None);
         alice.step(Input::LookUp(vec![keys.own.clone(), keys.other.clone()]));
         alice.step(Input::Scanned(
             Scan::Answers,
             Ok(vec![(stored.row.clone(), results), (refused.row.clone(), refusal)]),
         ));
-        assert_eq!(alice.0.choose_key(&keys, Part::new(Mode::Commit, 0)).row, stored.row);
+        assert_eq!(alice.0.choose_key(&keys, PartOptions::new(Mode::Commit, 0)).row, stored.row);
     }
 }

@@ -39,7 +39,7 @@ impl Activation {
     }
 
     fn reject_statement(&mut self) -> Effects {
-        self.not_confirmed(CommitError::Statement("unique", Outcome::Rejected(Rejection::default())))
+        self.not_confirmed(CommitError::Statement("unique", TurnOutcome::Rejected(Rejection::default())))
     }
 }
 
@@ -101,7 +101,9 @@ fn read_passes_a_turn_that_needs_a_third_commit() {
 
 #[test]
 fn failed_turn_keeps_the_snapshot_without_a_reload() {
-    for outcome in [Outcome::Rejected(Rejection::default()), Outcome::Failed("bug".into()), Outcome::Interrupted] {
+    for outcome in
+        [TurnOutcome::Rejected(Rejection::default()), TurnOutcome::Failed("bug".into()), TurnOutcome::Interrupted]
+    {
         let (mut alice, loaded) = Activation::loaded().with_snapshot();
         let mut transaction = in_memory(&Snapshot::new("a"));
         transaction.save(state("a"), vec![]);

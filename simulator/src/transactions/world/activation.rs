@@ -5,8 +5,8 @@ use std::mem::take;
 use std::sync::Arc;
 
 use gristmill_core::transaction::{
-    self, Appended, CommitError, Environment, IdempotencyKey, Load, Machine, Outcome, Record, RowChange, StoredCall,
-    Verdict, Write, recovery,
+    self, Appended, CommitError, Environment, IdempotencyKey, Load, Machine, Record, RowChange, StoredCall,
+    TurnOutcome, Verdict, Write, recovery,
 };
 use gristmill_messages::{ActivationEpoch, MemberId};
 use prost::Message as _;
@@ -179,9 +179,9 @@ impl World {
         }
 
         let cell = &mut self.cells[number];
-        let has_succeeded = matches!(outcome, Outcome::Returned { .. });
+        let has_succeeded = matches!(outcome, TurnOutcome::Returned { .. });
         caller.turn = has_succeeded.then_some(turn);
-        caller.is_final = !matches!(outcome, Outcome::Failed(_) | Outcome::Interrupted);
+        caller.is_final = !matches!(outcome, TurnOutcome::Failed(_) | TurnOutcome::Interrupted);
         cell.state =
             State { count: cell.state.count + 1, last_turn: caller.turn.or(cell.state.last_turn), ..cell.state };
         cell.phase = if transaction.is_exclusive() { Phase::Paused } else { Phase::Idle };
@@ -261,7 +261,7 @@ impl World {
         }
         self.handle(
             number,
-            Input::TurnEnded(caller, Outcome::Returned { name: String::new(), data: Default::default() }, None),
+            Input::TurnEnded(caller, TurnOutcome::Returned { name: String::new(), data: Default::default() }, None),
         );
     }
 

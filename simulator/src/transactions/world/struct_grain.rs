@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::mem::take;
 
 use gristmill_core::transaction::recovery::{self, Durability};
-use gristmill_core::transaction::{Machine, Outcome, Snapshot, Transaction, Verdict};
+use gristmill_core::transaction::{Machine, Snapshot, Transaction, TurnOutcome, Verdict};
 use rand::RngExt as _;
 
 use super::io::{Owner, Query};
@@ -153,14 +153,14 @@ impl World {
         &mut self,
         number: usize,
         mut caller: Caller,
-        outcome: Outcome,
+        outcome: TurnOutcome,
         mut transaction: Box<Transaction<Statement>>,
     ) {
         let now = self.machine_clock(self.cells[number].process);
         let Cell { machine: Some(machine), history: Some(history), state, .. } = &mut self.cells[number] else {
             return;
         };
-        let has_succeeded = matches!(outcome, Outcome::Returned { .. });
+        let has_succeeded = matches!(outcome, TurnOutcome::Returned { .. });
         let changed = history.ended(*state, has_succeeded);
         caller.state = history.current;
         // The machine must ignore the snapshot of a failed turn.

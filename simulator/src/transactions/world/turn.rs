@@ -1,6 +1,8 @@
 //! The methods of the simulated grains.
 
-use gristmill_core::transaction::{NewData, Outcome, Outgoing, Rejection, RowChange, StoredCall, Transaction, keys};
+use gristmill_core::transaction::{
+    NewData, Outgoing, Rejection, RowChange, StoredCall, Transaction, TurnOutcome, keys,
+};
 use gristmill_messages::Payload;
 use prost::bytes::Bytes;
 use rand::RngExt as _;
@@ -11,7 +13,7 @@ use crate::transactions::storage::Statement;
 
 /// The result of a method.
 pub(super) struct MethodResult {
-    pub(super) outcome: Outcome,
+    pub(super) outcome: TurnOutcome,
     pub(super) transaction: Box<Transaction<Statement>>,
     /// The turn's number in the oracle.
     pub(super) turn: usize,
@@ -29,8 +31,8 @@ pub(super) fn journal(turn: usize) -> (Bytes, RowChange) {
     ([&[JOURNAL], &turn.to_be_bytes()[..]].concat().into(), RowChange::Clear)
 }
 
-pub(super) fn rejection() -> Outcome {
-    Outcome::Rejected(Rejection { code: "NOT_FOUND".into(), ..Rejection::default() })
+pub(super) fn rejection() -> TurnOutcome {
+    TurnOutcome::Rejected(Rejection { code: "NOT_FOUND".into(), ..Rejection::default() })
 }
 
 impl World {
@@ -56,8 +58,8 @@ impl World {
 
         let outcome = self.draw_outcome(number);
         if let Some(call) = turn.call.map(|call| &mut self.oracle.calls[call]) {
-            call.has_failed |= matches!(outcome, Outcome::Failed(_));
-            call.was_rejected |= violates || matches!(outcome, Outcome::Rejected(_));
+            call.has_failed |= matches!(outcome, TurnOutcome::Failed(_));
+            call.was_rejected |= violates || matches!(outcome, TurnOutcome::Rejected(_));
         }
         self.oracle.turns.push(turn);
         MethodResult { outcome, transaction, turn: number }
@@ -97,14 +99,14 @@ impl World {
     }
 
     /// Draws how a method ends. If it succeeds, it returns `reply`.
-    pub(super) fn draw_outcome(&mut self, reply: usize) -> Outcome {
+    pub(super) fn draw_outcome(&mut self, reply: usize) -> TurnOutcome {
         if !self.happens(self.faults.method) {
-            return Outcome::Returned { name: String::new(), data: Payload::encode(&(reply as u64)) };
+            return TurnOutcome::Returned { name: String::new(), data: Payload::encode(&(reply as u64)) };
         }
         match self.random.random_range(0..3) {
             0 => rejection(),
-            1 => Outcome::Failed("on purpose".into()),
-            _ => Outcome::Interrupted,
+            1 => TurnOutcome::Failed("on purpose".into()),
+            _ => TurnOutcome::Interrupted,
         }
     }
 
