@@ -27,11 +27,6 @@ impl Backoff {
     pub fn after(self, delay: Duration) -> Duration {
         Self { first: delay, ..self }.delay(1)
     }
-
-    /// Like [`delay`](Self::delay), for the machines whose times are stored as milliseconds.
-    pub(crate) fn delay_millis(self, earlier: u32) -> u64 {
-        u64::try_from(self.delay(earlier).as_millis()).unwrap_or(u64::MAX)
-    }
 }
 
 #[cfg(test)]
@@ -41,7 +36,8 @@ mod tests {
     #[test]
     fn delay_doubles_up_to_its_limit() {
         let backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(500));
-        assert_eq!([0, 1, 2, 3, u32::MAX].map(|earlier| backoff.delay_millis(earlier)), [100, 200, 400, 500, 500]);
+        let delays = [0, 1, 2, 3, u32::MAX].map(|earlier| backoff.delay(earlier));
+        assert_eq!(delays, [100, 200, 400, 500, 500].map(Duration::from_millis));
         assert_eq!(backoff.after(backoff.delay(1)), backoff.delay(2));
         assert_eq!(backoff.after(Duration::MAX), backoff.delay(3));
     }

@@ -74,7 +74,7 @@ impl SingletonBackoff {
         self.record_end(now);
         let delay = if matches!(failure, Unresolved::ActivationFailed(_)) {
             self.failures = self.failures.saturating_add(1);
-            Duration::from_millis(shortest_backoff(self.failures)).min(MAX_BACKOFF)
+            shortest_backoff(self.failures).min(MAX_BACKOFF)
         } else {
             self.next_retry(random)
         };

@@ -31,7 +31,8 @@
 //! | [`Sweeper`] | slot and [`Sweep`] | which grains to wake, because a wake was lost or a scheduled call is due |
 //! | [`Upkeep`] | slot and [`Job`] | expiry of answers and calls, repair of damaged rows, counts for operators |
 //!
-//! Times are milliseconds since 1970 on the member's wall clock. `gristmill-testkit` runs them all in its simulator.
+//! `gristmill-testkit` runs them all in its simulator. Points in time are milliseconds since 1970 on the member's wall
+//! clock.
 
 pub mod atomic;
 mod batch;

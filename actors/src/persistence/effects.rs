@@ -1,6 +1,7 @@
 //! Effects that are shared by the driver of an activation and the sweeper.
 
 use gristmill_core::transaction::{CallEvent, Due};
+use gristmill_core::wall_time;
 use gristmill_messages::{ClusterIdentity, logging};
 use prost::Message as _;
 
@@ -26,7 +27,7 @@ pub(crate) fn report(node: &Node, event: CallEvent) {
                 %target,
                 method,
                 error,
-                backoff_ms = backoff,
+                backoff_ms = wall_time::millis(backoff),
                 "a durable call or a job failed and will be retried"
             );
         }

@@ -3,8 +3,6 @@
 //! An outage must not fail the activation that waits for this. A caller deletes a grain that cannot be activated
 //! directly in the backend, and the flush of a grain without a record would then bring it back.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use gristmill_core::transaction::NewState;
 use gristmill_core::transaction::write_behind::{FlushStep, ParkedFlush};
@@ -59,7 +57,7 @@ impl<'a> ArrivedFlush<'a> {
                 node.telemetry.failure(self.grain, "", Outcome::Failed, &error);
             }
             attempts = attempts.saturating_add(1);
-            sleep(Duration::from_millis(self.flush.backoff(attempts))).await;
+            sleep(self.flush.backoff(attempts)).await;
         }
     }
 

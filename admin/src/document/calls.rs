@@ -1,6 +1,7 @@
 //! Durable calls and jobs: their counts, and the entries of their list.
 
 use std::cmp::Reverse;
+use std::time::Duration;
 
 use gristmill::report::internal::{
     Backlog, CountedCalls, Group, Item, LARGE_BACKLOG, LONG_WAIT, Status, Summary, TopicBacklog, has_storage, hex,
@@ -54,8 +55,8 @@ impl DurableCalls {
         }
 
         summary.groups.sort_by_key(|group| (group.status(), Reverse(group.count), group.since));
-        summary.backlogs.retain(|it| it.count >= LARGE_BACKLOG || it.waited >= LONG_WAIT);
-        summary.topics.retain(|it| it.waited >= LONG_WAIT);
+        summary.backlogs.retain(|it| it.count >= LARGE_BACKLOG || Duration::from_millis(it.waited) >= LONG_WAIT);
+        summary.topics.retain(|it| Duration::from_millis(it.waited) >= LONG_WAIT);
         Some(Self { summary, at: (slots == CountedCalls::ALL_SLOTS).then_some(at) })
     }
 

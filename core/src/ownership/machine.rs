@@ -13,6 +13,7 @@ use super::record::{FIRST_GENERATION, MAX_OWNERS, Owners, Process};
 use crate::outbox::Outbox;
 use crate::time::Timestamp;
 use crate::topology::Topology;
+use crate::wall_time;
 
 /// How long a member waits for the backend while its grains wait for it: at startup, and after a stall.
 pub const STORAGE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -302,7 +303,7 @@ impl Ownership {
                 own.generation = stored.generation.max(FIRST_GENERATION);
                 let polls =
                     if is_joined { stored.poll_interval(self.config.poll_interval) } else { self.config.poll_interval };
-                own.poll_milliseconds = u64::try_from(polls.as_millis()).unwrap_or(u64::MAX);
+                own.poll_milliseconds = wall_time::millis(polls);
                 own.conflicts = stored.conflicts.saturating_add(u64::from(counts_conflict));
                 if starts_generation {
                     self.start_generation(&mut own, &stored);

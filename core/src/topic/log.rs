@@ -31,7 +31,7 @@
 //!
 //! # Driving
 //! Each method runs in a turn of the topic's grain, and adds to its transaction. The work of a [`Step`] may begin only
-//! once that turn and all earlier ones are stored. Times are milliseconds since 1970.
+//! once that turn and all earlier ones are stored. Points in time are milliseconds since 1970.
 
 mod agenda;
 mod backlog;
@@ -48,6 +48,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem::take;
 use core::ops::Range;
+use core::time::Duration;
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
@@ -66,6 +67,7 @@ pub use self::subscriber::{Admission, SubscriberState};
 use crate::transaction::subscription::DeferralEnded;
 pub use crate::transaction::subscription::{RESUME, SubscriberKeys};
 use crate::transaction::{Limit, NewData, Outgoing, RowChange, Rows, StoredCall, Transaction};
+use crate::wall_time;
 
 /// The maximum number of subscribers.
 pub const MAX_SUBSCRIBERS: usize = super::Config::lan().max_subscribers;
@@ -90,11 +92,11 @@ const MAX_REPORTS: usize = 4_096;
 const MAX_DEFERRALS: usize = 128;
 
 /// How soon a topic with stored messages is reactivated after a crash.
-const RESUME_INTERVAL: u64 = 2_000;
+const RESUME_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The same if it only waits for deferred messages, whose end reactivates it anyway. While nothing
 /// changes, the interval grows with that of the probes.
-const WAITING_INTERVAL: u64 = 30_000;
+const WAITING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The state of one topic. See the [module](self).
 #[derive(Debug)]
@@ -450,7 +452,7 @@ impl Log {
             }
         }
         // A later probe needs no timer, because a step follows each `RESUME`.
-        step.next = self.agenda.first_retry.filter(|retry| retry - now < WAITING_INTERVAL);
+        step.next = self.agenda.first_retry.filter(|retry| wall_time::between(now, *retry) < WAITING_INTERVAL);
     }
 
     fn trim<S>(&mut self, passed: u64, turn: &mut Transaction<S>) -> Result<(), Limit> {
@@ -477,7 +479,7 @@ impl Log {
     }
 
     fn schedule_resume<S>(&mut self, now: u64, turn: &mut Transaction<S>) -> Result<(), Limit> {
-        let is_scheduled_within = |interval| self.resume_at.is_some_and(|at| at <= now + interval);
+        let is_scheduled_within = |interval| self.resume_at.is_some_and(|at| at <= wall_time::after(now, interval));
         if !self.has_backlog() || is_scheduled_within(RESUME_INTERVAL) {
             return Ok(());
         }
@@ -486,7 +488,7 @@ impl Log {
             return Ok(());
         }
 
-        let due = *self.resume_at.insert(now + interval);
+        let due = *self.resume_at.insert(wall_time::after(now, interval));
         let id = u128::from(now) << 64 | u128::from(self.last);
         let call = StoredCall::new(&self.topic, RESUME, Bytes::new(), id);
         let topic_backlog = backlog::of_slowest(&self.topic, self.subscribers.values(), &self.tail, self.last, now);
@@ -494,7 +496,7 @@ impl Log {
         turn.push(Outgoing::Schedule(StoredCall::hash_of_name(RESUME), call)).map(drop)
     }
 
-    fn resume_interval(&self) -> u64 {
+    fn resume_interval(&self) -> Duration {
         if !self.only_waits() {
             return RESUME_INTERVAL;
         }
@@ -502,7 +504,7 @@ impl Log {
             return WAITING_INTERVAL;
         }
         let deferred = self.subscribers.values().filter(|cursor| cursor.is_deferred());
-        deferred.map(Cursor::probe_interval).min().unwrap_or(0).max(WAITING_INTERVAL)
+        deferred.map(Cursor::probe_interval).min().unwrap_or_default().max(WAITING_INTERVAL)
     }
 
     /// Whether no stored message can be delivered or removed until a deferred one has ended.

@@ -13,6 +13,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::iter::repeat;
 use core::mem::take;
+use core::time::Duration;
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
@@ -22,14 +23,15 @@ use super::stored::commit::{Appended, RowChange, Rows};
 use super::stored::format::{Due, MAX_STEPS, StoredCall, encoded};
 use super::stored::keys::{self, Table};
 use super::stored::subscription::{self, DeferredMessage, SubscriberKeys};
+use crate::wall_time;
 use crate::work::poison::MAX_DEATHS;
 
 /// A wake carries no larger call, so that it is never too large to send.
 const MAX_CARRIED_BYTES: usize = 8 * 1024;
 
-/// How long the wake-up of jobs stays on standby, in milliseconds. Such a call is due this long after its `next` time.
+/// How long the wake-up of jobs stays on standby. Such a call is due this long after its `next` time.
 /// That marks the stored call, so this value must not change.
-pub(super) const STANDBY: u64 = 3_600_000;
+pub(super) const STANDBY: Duration = Duration::from_secs(60 * 60);
 
 /// A call in an inbox, in a schedule or among the dead letters.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -132,7 +134,7 @@ impl Entry {
 
     /// The time after which a scheduled call is late.
     pub(crate) fn expected_at(&self) -> u64 {
-        let is_on_standby = self.is_wake_up() && self.call.due == self.call.next.saturating_add(STANDBY);
+        let is_on_standby = self.is_wake_up() && self.call.due == wall_time::after(self.call.next, STANDBY);
         if is_on_standby { self.call.due } else { self.call.next }
     }
 

@@ -7,6 +7,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::fmt;
 use core::ops::Range;
+use core::time::Duration;
 
 use bytes::Bytes;
 use gristmill_messages::{ClusterIdentity, MemberId};
@@ -145,8 +146,8 @@ pub enum Effect<C, S, E> {
     RunKeyed(C),
     /// Answers a caller.
     Reply(C, Verdict<E>),
-    /// Delivers [`Input::Timer`] after this many milliseconds.
-    SetTimer(u64),
+    /// Delivers [`Input::Timer`] after this delay.
+    SetTimer(Duration),
     /// Notifies a grain of calls in its inbox. The message may be lost.
     WakeGrain(ClusterIdentity, Due),
     /// Before the next turn, waits until the machine is [settled](super::Machine::is_settled) and creates the grain

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use core::fmt;
+use core::time::Duration;
 
 use gristmill_messages::{ClusterIdentity, Payload};
 
@@ -60,8 +61,8 @@ pub enum Verdict<E> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)] // the fields describe the call
 pub enum CallEvent {
-    /// The call failed, and is retried after `backoff` milliseconds.
-    Retried { target: ClusterIdentity, method: String, error: String, backoff: u64 },
+    /// The call failed, and is retried after `backoff`.
+    Retried { target: ClusterIdentity, method: String, error: String, backoff: Duration },
     /// It was rejected or has expired, and its fallback is sent.
     FellBack { target: ClusterIdentity, method: String, error: String },
     /// It was rejected, and has no fallback.

@@ -29,19 +29,20 @@ use super::stored::commit::{RowChange, Write};
 use super::stored::format::{StoredAnswer, encoded};
 use super::stored::keys::{self, Table};
 use crate::backoff::Backoff;
+use crate::wall_time;
 use crate::work::retry::jitter;
 
 /// What the key of a receipt has in place of a method. That of a part also has it in place of a kind.
 pub const RECEIPT: &str = "gristmill/receipt";
 
-/// A receipt outlasts the retention of answers by this many milliseconds, which bounds how long it can be resolved.
-pub const RECEIPT_LIFETIME: u64 = 24 * 60 * 60 * 1_000;
+/// A receipt outlasts the retention of answers by this time, which bounds how long it can be resolved.
+pub const RECEIPT_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The bounds of the backoff after a failed attempt, in milliseconds. Turns fail or wait meanwhile, so it is short.
+/// The bounds of the backoff after a failed attempt. Turns fail or wait meanwhile, so it is short.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
-/// A commit that follows a successful one within this many milliseconds is pipelined.
-const BURST_GAP: u64 = 250;
+/// A commit that follows a successful one within this time is pipelined.
+const BURST_GAP: Duration = Duration::from_millis(250);
 
 /// Where a grain keeps its state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,8 +76,8 @@ pub enum Effect<S> {
     Commit(Box<Write<S>>),
     /// The same for a fence.
     Fence(Box<Write<S>>),
-    /// Delivers [`Input::Retry`] after this many milliseconds.
-    Backoff(u64),
+    /// Delivers [`Input::Retry`] after this delay.
+    Backoff(Duration),
     /// Completes the turns that were in doubt.
     Complete(Resolution),
 }
@@ -231,15 +232,15 @@ impl<E> Recovery<E> {
     }
 
     /// The delay before the next attempt.
-    pub(crate) fn backoff(&mut self, random: u64) -> u64 {
-        let Some(failure) = &mut self.failure else { return BACKOFF.delay_millis(0) };
+    pub(crate) fn backoff(&mut self, random: u64) -> Duration {
+        let Some(failure) = &mut self.failure else { return BACKOFF.delay(0) };
         failure.attempts = failure.attempts.saturating_add(1);
         backoff(failure.attempts, random)
     }
 
     /// Whether commits follow each other so closely that the next turn should not wait for this one.
     pub(crate) fn is_in_burst(&self, now: u64) -> bool {
-        self.durability != Some(Durability::Local) && now.abs_diff(self.last_commit) <= BURST_GAP
+        self.durability != Some(Durability::Local) && now.abs_diff(self.last_commit) <= wall_time::millis(BURST_GAP)
     }
 
     pub(crate) const fn extend_burst(&mut self, now: u64) {
@@ -284,7 +285,7 @@ impl Receipt {
 }
 
 /// The delay after this many failed attempts of a commit.
-pub(crate) fn backoff(attempts: u32, random: u64) -> u64 {
-    let half = BACKOFF.delay_millis(attempts) / 2;
+pub(crate) fn backoff(attempts: u32, random: u64) -> Duration {
+    let half = BACKOFF.delay(attempts) / 2;
     half + jitter(&random.to_be_bytes(), attempts, half)
 }

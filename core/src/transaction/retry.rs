@@ -10,6 +10,7 @@ use super::stored::commit::RowChange;
 use super::stored::format::{Sequence, StoredCall, encoded};
 use super::stored::keys::Table;
 use super::stored::subscription::{self, DeferredMessage, SubscriberKeys};
+use crate::wall_time;
 use crate::work::poison::MAX_DEATHS;
 use crate::work::retry::{backoff, has_expired, has_message_expired};
 
@@ -36,7 +37,7 @@ pub(super) fn fail(changes: &mut Changes, entry: &Entry, error: String, now: u64
     call.failures = call.failures.saturating_add(1);
     let backoff = backoff(&call.id, call.failures);
     call.set_own_error(truncated(&error));
-    call.next = now + backoff;
+    call.next = wall_time::after(now, backoff);
     call.sequence = Some(sequence);
     call.running_on = Bytes::new();
 

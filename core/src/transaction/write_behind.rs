@@ -10,6 +10,7 @@ mod parked;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use bytes::Bytes;
 
@@ -17,13 +18,14 @@ pub(crate) use self::parked::UnsavedState;
 pub use self::parked::{FlushStep, ParkedFlush};
 use super::batch::turn::Outgoing;
 use super::stored::commit::{NewData, RowChange};
+use crate::wall_time;
 use crate::work::retry::jitter;
 
-/// The shortest delay after which an invalid state is encoded again, in milliseconds.
-const MIN_INVALID_DELAY: u64 = 2_000;
+/// The shortest delay after which an invalid state is encoded again.
+const MIN_INVALID_DELAY: Duration = Duration::from_secs(2);
 
-/// The longest interval between the instants at which flushes begin, in milliseconds.
-const MAX_ALIGNMENT: u64 = 250;
+/// The longest interval between the instants at which flushes begin.
+const MAX_ALIGNMENT: Duration = Duration::from_millis(250);
 
 /// An input to the machine of an activation that writes behind.
 #[derive(Debug)]
@@ -46,8 +48,8 @@ pub enum Input<E> {
 /// An action for the driver to perform.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// Delivers [`Input::Timer`] after this many milliseconds.
-    SetTimer(u64),
+    /// Delivers [`Input::Timer`] after this delay.
+    SetTimer(Duration),
     /// Calls [`Machine::begin_flush`](super::Machine::begin_flush).
     Encode,
 }
@@ -84,7 +86,8 @@ pub struct Flush {
 /// Follows the changes of an activation until a flush in the pipeline has them.
 #[derive(Debug)]
 pub(crate) struct WriteBehind<E> {
-    delay: u64,
+    /// Half the size of a `Duration`, since each activation has its own.
+    delay_millis: u64,
     phase: Phase,
     /// A timer is never cancelled, so it may be left from an earlier change.
     has_timer: bool,
@@ -118,8 +121,9 @@ enum Phase {
 }
 
 impl<E> WriteBehind<E> {
-    pub(crate) const fn new(delay: u64) -> Self {
-        Self { delay, phase: Phase::Clean, has_timer: false, is_draining: false, invalid: None }
+    pub(crate) const fn new(delay: Duration) -> Self {
+        let delay_millis = wall_time::millis(delay);
+        Self { delay_millis, phase: Phase::Clean, has_timer: false, is_draining: false, invalid: None }
     }
 
     /// The time of the oldest change.
@@ -231,12 +235,13 @@ impl<E> WriteBehind<E> {
 
     /// Between 70 % and 90 % of the delay, which leaves time for the commit. The flushes of many grains are spread
     /// over common instants, so that the backend can store those of each instant in few transactions.
-    fn time_until_flush(&self, now: u64, random: u64) -> u64 {
-        let delay = if self.invalid.is_some() { self.delay.max(MIN_INVALID_DELAY) } else { self.delay };
-        let twentieth = delay / 20;
-        let due = now.saturating_add(15 * twentieth + jitter(&random.to_be_bytes(), 0, 3 * twentieth));
-        let aligned = due - due % twentieth.clamp(1, MAX_ALIGNMENT);
-        aligned.saturating_sub(now)
+    fn time_until_flush(&self, now: u64, random: u64) -> Duration {
+        let delay = Duration::from_millis(self.delay_millis);
+        let delay = if self.invalid.is_some() { delay.max(MIN_INVALID_DELAY) } else { delay };
+        let twentieth = wall_time::truncate(delay / 20);
+        let due = wall_time::after(now, 15 * twentieth + jitter(&random.to_be_bytes(), 0, 3 * twentieth));
+        let aligned = due - due % wall_time::millis(twentieth.min(MAX_ALIGNMENT)).max(1);
+        wall_time::between(now, aligned)
     }
 }
 
@@ -246,11 +251,11 @@ mod tests {
 
     #[test]
     fn flushes_begin_at_common_instants_within_the_delay() {
-        let write_behind = WriteBehind::<()>::new(5_000);
+        let write_behind = WriteBehind::<()>::new(Duration::from_secs(5));
         for now in 0..1_000 {
             let wait = write_behind.time_until_flush(now, now);
-            assert!((3_500..=4_500).contains(&wait), "{wait}");
-            assert_eq!((now + wait) % 250, 0);
+            assert!((3_500..=4_500).contains(&wait.as_millis()), "{wait:?}");
+            assert_eq!(wall_time::after(now, wait) % 250, 0);
         }
     }
 }

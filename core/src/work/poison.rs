@@ -8,18 +8,20 @@
 //! times, and in ever smaller groups. The attempt whose crash would reject it runs without any other that has crashed.
 
 use core::num::NonZeroUsize;
+use core::time::Duration;
 
 use super::retry;
+use crate::wall_time;
 
 /// The number of recorded crashes after which work is rejected.
 pub const MAX_DEATHS: u32 = 8;
 
 /// Work that is overdue by this time may have run before.
-pub const SUSPECT_AGE: u64 = 1_000;
+pub const SUSPECT_AGE: Duration = Duration::from_secs(1);
 
 /// An attempt that has run for this long gives up its permit if other work waits for it. A job then counts as
 /// recovered, whereas a call keeps its crashes.
-pub const MAX_ISOLATION: u64 = 60 * 60 * 1_000;
+pub const MAX_ISOLATION: Duration = Duration::from_secs(60 * 60);
 
 /// What follows a crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +29,7 @@ pub enum AfterCrash {
     /// The work runs again at once, because a single crash is rarely its fault.
     Retry,
     /// It runs again after this backoff.
-    Pause(u64),
+    Pause(Duration),
     /// It is a poison message.
     Reject,
 }
@@ -47,7 +49,7 @@ pub fn after_crash(id: &[u8], deaths: u32) -> AfterCrash {
 
 /// The upper bound of [`AfterCrash::Pause`].
 #[must_use]
-pub fn longest_pause(deaths: u32) -> u64 {
+pub fn longest_pause(deaths: u32) -> Duration {
     retry::shortest_backoff(deaths)
 }
 
@@ -63,7 +65,7 @@ pub const fn is_suspect(due: u64, now: u64, last_departure: u64) -> bool {
 /// Whether work that was due at this time may have run before. The clock that has set it may be ahead.
 #[must_use]
 pub const fn is_overdue(due: u64, now: u64) -> bool {
-    now.abs_diff(due) > SUSPECT_AGE
+    now.abs_diff(due) > wall_time::millis(SUSPECT_AGE)
 }
 
 /// How many attempts with recorded crashes may run on a member while this one does. `None` if it has no crash.
@@ -83,7 +85,7 @@ mod tests {
 
     #[test]
     fn late_work_is_suspect_only_after_a_departure() {
-        let now = 1_000 + 2 * SUSPECT_AGE;
+        let now = wall_time::after(1_000, 2 * SUSPECT_AGE);
         assert_eq!([999, 1_000].map(|departure| is_suspect(1_000, now, departure)), [false, true]);
         assert!(!is_suspect(now - 1, now, now));
     }
@@ -92,7 +94,8 @@ mod tests {
     fn only_an_attempt_that_ran_alone_is_rejected() {
         assert_eq!([4, 5, 6, 7].map(isolation), [64, 16, 4, 1].map(NonZeroUsize::new));
         assert_eq!(after_crash(b"id", 1), AfterCrash::Retry);
-        assert!(matches!(after_crash(b"id", 7), AfterCrash::Pause(32_000..=64_000)));
+        let pauses = Duration::from_secs(32)..=Duration::from_secs(64);
+        assert!(matches!(after_crash(b"id", 7), AfterCrash::Pause(pause) if pauses.contains(&pause)));
         assert_eq!(after_crash(b"id", 8), AfterCrash::Reject);
     }
 }

@@ -7,18 +7,21 @@ mod rule;
 #[cfg(test)]
 mod tests;
 
+use core::time::Duration;
+
 pub use self::rule::{RecurrenceError, Rule, TimeOfDay, Unit};
+use crate::wall_time;
 
 /// The time of a run that is beyond the calendar. It is in the year 9987.
 pub const NEVER: u64 = 253_000_000_000_000;
 
 /// The least time between the runs of a rule with one time of day. Without it, a member with other time zone data could
 /// place the run that was just sent an hour later, and send it again.
-const MIN_CALENDAR_GAP: u64 = 12 * 60 * 60 * 1_000;
+const MIN_CALENDAR_GAP: Duration = Duration::from_secs(12 * 60 * 60);
 
 /// The bounds of the delay after which a series checks again whether its previous run has ended.
-const MIN_CHECK_DELAY: u64 = 100;
-const MAX_CHECK_DELAY: u64 = 60_000;
+const MIN_CHECK_DELAY: Duration = Duration::from_millis(100);
+const MAX_CHECK_DELAY: Duration = Duration::from_secs(60);
 
 /// Returns the first time of a valid calendar rule that is not before `earliest`, which is not before `anchor`.
 pub type Calendar = fn(rule: &Rule, anchor: u64, earliest: u64) -> Result<u64, RecurrenceError>;
@@ -76,8 +79,8 @@ impl Timetable {
 
     /// When to check again whether the previous run, which was sent at `sent`, has ended.
     pub(crate) fn next_check(&self, sent: u64, now: u64) -> u64 {
-        let waited = now.saturating_sub(self.next.max(sent));
-        self.next.max(now + (waited / 4).clamp(MIN_CHECK_DELAY, MAX_CHECK_DELAY))
+        let waited = wall_time::between(self.next.max(sent), now);
+        self.next.max(wall_time::after(now, (waited / 4).clamp(MIN_CHECK_DELAY, MAX_CHECK_DELAY)))
     }
 
     /// The last of the runs that are due, or the next one if an operator has run it early.
@@ -102,8 +105,8 @@ impl Timetable {
     }
 
     fn run_after(&self, due: u64, calendar: Calendar) -> Result<u64, RecurrenceError> {
-        let gap = if self.rule.unwrapped().has_one_time_of_day() { MIN_CALENDAR_GAP } else { 0 };
-        self.time_after(due.saturating_add(gap), calendar)
+        let gap = if self.rule.unwrapped().has_one_time_of_day() { MIN_CALENDAR_GAP } else { Duration::ZERO };
+        self.time_after(wall_time::after(due, gap), calendar)
     }
 
     fn time_after(&self, time: u64, calendar: Calendar) -> Result<u64, RecurrenceError> {

@@ -12,15 +12,16 @@ use core::time::Duration;
 use gristmill_messages::StableHasher;
 
 use crate::backoff::Backoff;
+use crate::wall_time;
 
 /// The backoff after the first failure, and the shortest one.
-pub const MIN_BACKOFF: u64 = 1_000;
+pub const MIN_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The longest backoff.
-pub const MAX_BACKOFF: u64 = 10 * 60 * 1_000;
+pub const MAX_BACKOFF: Duration = Duration::from_secs(10 * 60);
 
 /// How long work with a fallback is tried.
-pub const FALLBACK_TIMEOUT: u64 = 24 * 60 * 60 * 1_000;
+pub const FALLBACK_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A message of a topic may be old when it is first delivered, so it is retried at least this often.
 const MIN_MESSAGE_RETRIES: u32 = 10;
@@ -30,30 +31,29 @@ const EXACT_BACKOFFS: u32 = 3;
 
 /// The backoff of the work `id` after this many consecutive failures.
 #[must_use]
-pub fn backoff(id: &[u8], failures: u32) -> u64 {
+pub fn backoff(id: &[u8], failures: u32) -> Duration {
     let shortest = shortest_backoff(failures);
     if failures <= EXACT_BACKOFFS { shortest } else { shortest + jitter(id, failures, shortest / 2) }
 }
 
 /// The lower bound of [`backoff`]. It doubles with each failure, and leaves room for the jitter.
 #[must_use]
-pub fn shortest_backoff(failures: u32) -> u64 {
-    let backoff = Backoff::new(Duration::from_millis(MIN_BACKOFF), Duration::from_millis(MAX_BACKOFF * 2 / 3));
-    backoff.delay_millis(failures.saturating_sub(1))
+pub fn shortest_backoff(failures: u32) -> Duration {
+    Backoff::new(MIN_BACKOFF, MAX_BACKOFF * 2 / 3).delay(failures.saturating_sub(1))
 }
 
 /// A lower bound for the sum of the backoffs after this many failures. It is exact for the first hour.
 #[must_use]
-pub fn total_backoff(id: &[u8], failures: u32) -> u64 {
+pub fn total_backoff(id: &[u8], failures: u32) -> Duration {
     let summed = failures.min(24);
-    let exact: u64 = (1..=summed).map(|failure| backoff(id, failure)).sum();
-    exact + u64::from(failures - summed) * shortest_backoff(failures)
+    let exact: Duration = (1..=summed).map(|failure| backoff(id, failure)).sum();
+    exact + (failures - summed) * shortest_backoff(failures)
 }
 
 /// Whether work that has not succeeded since this time has run out of it.
 #[must_use]
 pub const fn has_expired(since: u64, now: u64) -> bool {
-    now.saturating_sub(since) > FALLBACK_TIMEOUT
+    now.saturating_sub(since) > wall_time::millis(FALLBACK_TIMEOUT)
 }
 
 /// Whether a failing message of a topic is given up, so that those behind it can follow. `earlier_failures` are the
@@ -63,18 +63,18 @@ pub const fn has_message_expired(published: u64, earlier_failures: u32, now: u64
     earlier_failures >= MIN_MESSAGE_RETRIES && has_expired(published, now)
 }
 
-/// A number up to `max`, which is independent for each id and attempt.
-pub(crate) fn jitter(id: &[u8], attempt: u32, max: u64) -> u64 {
+/// A whole number of milliseconds up to `max`, which is independent for each id and attempt.
+pub(crate) fn jitter(id: &[u8], attempt: u32, max: Duration) -> Duration {
     let hash = StableHasher::new().field(id).u64(attempt.into()).finish();
-    StableHasher::mix(hash) % (max + 1)
+    Duration::from_millis(StableHasher::mix(hash) % wall_time::millis(max).saturating_add(1))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn backoffs(failures: u32) -> impl Iterator<Item = u64> {
-        (0..1_000_u128).map(move |id| backoff(&id.to_be_bytes(), failures))
+    fn backoffs(failures: u32) -> impl Iterator<Item = u128> {
+        (0..1_000_u128).map(move |id| backoff(&id.to_be_bytes(), failures).as_millis())
     }
 
     #[test]

@@ -49,7 +49,7 @@ impl Storage {
             IndexScan::Answers { slot, times, limit } => {
                 let time = |(_, value): &(_, Bytes)| StoredAnswer::decode(value.clone()).unwrap_or_default().answered;
                 let mut rows = self.scan(&Table::Answers.of_slot(*slot), usize::MAX);
-                rows.sort_by_key(|row| time(row) / IndexScan::TIME_STEP);
+                rows.sort_by_key(|row| IndexScan::round_down(time(row)));
                 rows.into_iter().filter(|row| times.contains(&time(row))).take(*limit).collect()
             }
             IndexScan::Inbox { slot, after, limit } => {

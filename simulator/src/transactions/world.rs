@@ -7,6 +7,7 @@ mod struct_grain;
 mod turn;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use gristmill_core::transaction::keys::Table;
 use gristmill_core::transaction::recovery::{RECEIPT, RECEIPT_LIFETIME};
@@ -14,6 +15,7 @@ use gristmill_core::transaction::{
     Due, DurableCallStatus, Entry, Job, Request as SweepRequest, Response, Sweep as SweptRows, Sweeper, Upkeep, Write,
     keys,
 };
+use gristmill_core::wall_time;
 use gristmill_core::{Outbox, Timestamp};
 use gristmill_messages::{ClusterIdentity, MemberId};
 use rand::rngs::StdRng;
@@ -224,7 +226,7 @@ impl World {
         for slot in slots.repeat(owners) {
             let sweep = |duty| Sweep { slot, duty, process: 0, machine: None, is_waiting: false };
             self.sweeps.extend(SweptRows::ALL.map(Duty::Sweeper).map(sweep));
-            self.sweeps.push(sweep(Duty::Upkeep(Job::Answers { retention: DAY })));
+            self.sweeps.push(sweep(Duty::Upkeep(Job::Answers { retention: Duration::from_millis(DAY) })));
             self.sweeps.extend(Job::CALLS.map(Duty::Upkeep).map(sweep));
         }
     }
@@ -248,7 +250,7 @@ impl World {
         self.drain(|world| world.oracle.pending(|_| true).map(|call| format!("call {call}")));
         self.drain(|world| world.leftover_row(is_receipt));
         if self.leftover_row(|_| false).is_some() {
-            self.now += DAY + RECEIPT_LIFETIME + 10 * 60 * 1_000;
+            self.now += DAY + wall_time::millis(RECEIPT_LIFETIME) + 10 * 60 * 1_000;
             self.drain(|world| world.leftover_row(|_| false));
         }
 

@@ -105,7 +105,7 @@ impl Permit {
 
     /// Completes when an isolated attempt has to release its permit, although it is still running.
     pub(crate) async fn preempted(&self) {
-        sleep(Duration::from_millis(MAX_ISOLATION)).await;
+        sleep(MAX_ISOLATION).await;
         while lock(&self.pool).limiter.waiting() == 0 {
             sleep(CONTENTION_INTERVAL).await;
         }

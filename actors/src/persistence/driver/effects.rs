@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 use std::sync::{Arc, MutexGuard};
-use std::time::Duration;
 
 use gristmill_core::transaction::{Environment, Event, Scan, Verdict, Write, recovery, write_behind};
 use gristmill_messages::logging;
@@ -59,7 +58,7 @@ impl Executor for Arc<Driver> {
                 Effect::Scan(Scan::Answers, ranges, limit) => next.lookup = Lookup { ranges, limit },
                 Effect::Scan(purpose, ranges, limit) => self.continue_with(Io::Scan(purpose, ranges, limit), io),
                 Effect::Load(purpose) => self.continue_with(Io::Load(purpose), io),
-                Effect::SetTimer(delay) => self.continue_with(Io::Sleep(Duration::from_millis(delay)), io),
+                Effect::SetTimer(delay) => self.continue_with(Io::Sleep(delay), io),
                 Effect::WakeGrain(grain, due) => self.continue_with(Io::Wake(grain, due), io),
                 Effect::RunTurn(call) => next.durable = Some(call),
                 Effect::RunKeyed(mut caller) => next.keyed = Some(caller.take_reply()),

@@ -62,10 +62,10 @@ impl Driver {
     }
 
     /// The timer does not keep the driver alive.
-    pub(super) fn submit_after(self: &Arc<Self>, delay: u64, input: fn() -> Input) {
+    pub(super) fn submit_after(self: &Arc<Self>, delay: Duration, input: fn() -> Input) {
         let this = Arc::downgrade(self);
         self.backend.node().runtime.spawn(async move {
-            sleep(Duration::from_millis(delay)).await;
+            sleep(delay).await;
             if let Some(this) = this.upgrade() {
                 this.submit(this.pipeline.lock(), input());
             }

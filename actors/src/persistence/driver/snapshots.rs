@@ -17,7 +17,7 @@ use super::readers::{Readers, Watched};
 use super::waiter::ReadVerdict;
 use super::{CommitWaiter, Driver, Executor as _, Input, WaiterKind};
 use crate::node::store::Store;
-use crate::runtime::clock::{milliseconds, wall_clock};
+use crate::runtime::clock::wall_clock;
 
 /// The backend of a memory grain on a member that has none. Every operation fails.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl Driver {
     /// Lets the write-behind methods of the kind skip their commit.
     pub(crate) fn enable_write_behind(&self, host: Weak<dyn FlushHost>, delay: Duration) {
         self.flusher.get_or_init(|| Box::new(FlusherState::new(host)));
-        self.pipeline.lock().machine.enable_write_behind(milliseconds(delay));
+        self.pipeline.lock().machine.enable_write_behind(delay);
     }
 
     /// Keeps the state of a memory grain exact until its end.

@@ -17,7 +17,6 @@ use crate::call::request_error::RequestError;
 use crate::call::{ErrorCode, GrainError, Reply};
 use crate::node::context::ClusterContext;
 use crate::request::GrainRef;
-use crate::runtime::clock::milliseconds;
 use crate::runtime::environment::random;
 use crate::runtime::timer::deadline_in;
 
@@ -141,8 +140,8 @@ impl<'a> Attempts<'a> {
 
     /// When a grain that begins to wait now would reach the limit of this attempt.
     fn wait_limit(&self, attempt: u32) -> Instant {
-        let remaining = milliseconds(self.deadline.saturating_duration_since(Instant::now()));
-        deadline_in(Duration::from_millis(wait_limit(attempt, remaining)))
+        let remaining = self.deadline.saturating_duration_since(Instant::now());
+        deadline_in(wait_limit(attempt, remaining))
     }
 }
 

@@ -21,7 +21,7 @@ use crate::call::reserved::SWEEPER_KIND;
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
 use crate::persistence::effects::report;
-use crate::runtime::clock::{milliseconds, wall_clock};
+use crate::runtime::clock::wall_clock;
 use crate::runtime::environment::{random, random_range};
 use crate::runtime::sync::lock;
 use crate::telemetry::CountedCalls;
@@ -182,7 +182,7 @@ impl RunningMachine {
 impl Machine {
     fn all(cluster: &ClusterContext, slot: u8) -> Vec<Self> {
         let upkeep = |job| Box::new(Upkeep::new(job, slot, random()));
-        let retention = milliseconds(cluster.original_node().config.idempotency_retention);
+        let retention = cluster.original_node().config.idempotency_retention;
         let mut all = Vec::from(Sweep::ALL.map(|sweep| Self::Sweeper(sweep, Sweeper::new(sweep, slot))));
         all.extend(Job::CALLS.map(|job| Self::Calls(upkeep(job))));
         all.push(Self::Answers(upkeep(Job::Answers { retention })));

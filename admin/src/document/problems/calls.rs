@@ -1,6 +1,7 @@
 //! Problems of durable calls and jobs.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use gristmill::ClusterIdentity;
 use gristmill::report::Level;
@@ -67,7 +68,7 @@ fn dead_letters(groups: &[&Group]) -> Option<Problem> {
 }
 
 fn failing(facts: &Facts<'_>, groups: &[&Group]) -> Option<Problem> {
-    if !groups.iter().any(|group| group.attempts >= MAX_ATTEMPTS || group.waited >= LONG_WAIT) {
+    if !groups.iter().any(|group| group.attempts >= MAX_ATTEMPTS || Duration::from_millis(group.waited) >= LONG_WAIT) {
         return None;
     }
 
@@ -153,7 +154,7 @@ fn delayed(facts: &Facts<'_>, groups: &[&Group], named: &[&Backlog]) -> Option<P
     let is_unnamed = |grain: &ClusterIdentity| named.iter().all(|backlog| backlog.grain != *grain);
     let is_large = |it: &&Backlog| it.count >= LARGE_BACKLOG && it.grain.kind == oldest.grain.kind;
     let has_backlog = facts.calls?.summary.backlogs.iter().filter(is_large).any(|it| is_unnamed(&it.grain));
-    if !(has_backlog || oldest.waited >= LONG_WAIT && is_unnamed(&oldest.grain)) {
+    if !(has_backlog || Duration::from_millis(oldest.waited) >= LONG_WAIT && is_unnamed(&oldest.grain)) {
         return None;
     }
 
@@ -181,11 +182,11 @@ fn obstructed(facts: &Facts<'_>, grain: &ClusterIdentity) -> Option<Symptom> {
 fn uncounted(facts: &Facts<'_>) -> Option<Problem> {
     let (_, node) = facts.view.reports().max_by_key(|(_, node)| node.report.stored_calls_wait)?;
     let wait = node.report.stored_calls_wait;
-    if wait <= LONG_WAIT {
+    if Duration::from_millis(wait) <= LONG_WAIT {
         return None;
     }
     let since = node.report.at.saturating_sub(wait);
-    if facts.calls?.at.is_some_and(|counted| counted >= since + LONG_WAIT) {
+    if facts.calls?.at.is_some_and(|counted| Duration::from_millis(counted.saturating_sub(since)) >= LONG_WAIT) {
         // The calls have run since the sweeper saw them.
         return None;
     }

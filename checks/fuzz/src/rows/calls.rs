@@ -3,6 +3,7 @@
 //! Fields: the checkpoint of the maintenance, then the key and the value of each row.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::Outbox;
@@ -38,7 +39,7 @@ pub fn run(fields: &[Bytes]) {
             storage.tick(horizon, |response, out| sweeper.handle(NOW, response, out));
         }
     }
-    for job in Job::CALLS.into_iter().chain([Job::Answers { retention: 1_000 }]) {
+    for job in Job::CALLS.into_iter().chain([Job::Answers { retention: Duration::from_secs(1) }]) {
         let mut upkeep = Upkeep::new(job, slot, 1);
         // Only the second pass lets calls expire.
         for now in [NOW, 2 * NOW] {

@@ -67,7 +67,7 @@ async fn message_that_exits_its_process_becomes_a_dead_letter() {
         assert!(crashes <= 10, "the message is not rejected");
         if crashes == 1 {
             // As for a durable call, a crash within the first second of a message raises no suspicion.
-            tokio::time::sleep(Duration::from_millis(SUSPECT_AGE)).await;
+            tokio::time::sleep(SUSPECT_AGE).await;
         }
     }
     assert!(crashes > 8, "{crashes}");

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use gristmill::{Commit, GrainStorage, Order, PostgresStorage, RowChange, Sql};
 use gristmill_core::transaction::{IndexScan, RowScan, StoredAnswer};
+use gristmill_core::wall_time;
 use gristmill_support::postgres::Server;
 use gristmill_support::standby::count;
 use gristmill_support::wait::eventually;
@@ -106,7 +107,7 @@ async fn scans_run_without_jit() {
 
 #[tokio::test]
 async fn index_returns_the_answers_of_a_slot_by_time() {
-    const STEP: u64 = IndexScan::TIME_STEP;
+    const STEP: u64 = wall_time::millis(IndexScan::TIME_STEP);
     let Some(server) = Server::shared().await else { return };
     let storage = connect(&server.create("answered", "").await).await;
     // The times cross a carry in each indexed byte.

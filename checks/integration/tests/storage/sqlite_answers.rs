@@ -5,11 +5,12 @@ use std::ops::Range;
 use bytes::Bytes;
 use gristmill::{Commit, GrainStorage as _, RowChange, SqliteStorage, copy_storage};
 use gristmill_core::transaction::{IndexScan, Rows, StoredAnswer};
+use gristmill_core::wall_time;
 use gristmill_support::folder::Folder;
 use prost::Message as _;
 use rusqlite::Connection;
 
-const STEP: u64 = IndexScan::TIME_STEP;
+const STEP: u64 = wall_time::millis(IndexScan::TIME_STEP);
 const NOW: u64 = 110_000_000 * STEP;
 const ALWAYS: Range<u64> = 0..u64::MAX;
 

@@ -24,6 +24,7 @@ use crate::membership::config::Config;
 use crate::membership::table::record::{Claim, Record, Stage, Verdict};
 use crate::membership::table::{BUCKETS, TableDigest};
 use crate::topology::Topology;
+use crate::wall_time;
 
 /// Limits on a peer's input: far above what a cluster needs, and far below what could do harm.
 const MAX_RECORDS: usize = Config::MAX_MEMBERS;
@@ -90,7 +91,7 @@ impl From<&JoinAnswer> for wire::JoinResponse {
             JoinAnswer::ShuttingDown => response(Answer::ShuttingDown),
             JoinAnswer::Blocked { reason, retry_after } => Self {
                 detail: reason.clone(),
-                retry_after_milliseconds: u64::try_from(retry_after.as_millis()).unwrap_or(u64::MAX),
+                retry_after_milliseconds: wall_time::millis(*retry_after),
                 ..response(Answer::Blocked)
             },
         }

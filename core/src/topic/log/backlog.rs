@@ -3,6 +3,7 @@
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
+use core::time::Duration;
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
@@ -11,9 +12,10 @@ use prost::Message as _;
 use super::cursor::Cursor;
 use super::format::{Entry, Head};
 use crate::transaction::inspection::{TopicBacklog, topic_name};
+use crate::wall_time;
 
 /// A topic whose subscribers are behind by less time than this reports nothing.
-const MIN_WAIT: u64 = 2_000;
+const MIN_WAIT: Duration = Duration::from_secs(2);
 
 /// The number of messages that follow this one, given the record of its topic. `None` if that is malformed.
 #[must_use]
@@ -34,7 +36,7 @@ pub(super) fn of_slowest<'a>(
     let next = tail.binary_search_by_key(&(cursor.position + 1), |entry| entry.number).ok();
     let cached = next.and_then(|index| tail.get(index));
     let since = cached.map(|entry| entry.published).or(cursor.published).unwrap_or(now);
-    if now.saturating_sub(since) < MIN_WAIT && !cursor.is_deferred() {
+    if wall_time::between(since, now) < MIN_WAIT && !cursor.is_deferred() {
         return None;
     }
 

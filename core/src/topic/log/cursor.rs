@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem::take;
+use core::time::Duration;
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
@@ -12,23 +13,24 @@ use gristmill_messages::ClusterIdentity;
 use super::delivery::{Delivery, MessageOutcome, Report, Source};
 use super::format::{Attempt, Entry, Published, Subscription};
 use crate::transaction::{StoredCall, truncated};
+use crate::wall_time;
 use crate::work::retry;
 
 /// The maximum number of calls in flight to one subscriber.
 const MAX_WINDOW: usize = 128;
 
 /// The time that a delivery should take at most. It is a third of the deadline of its calls.
-const TARGET_DURATION: u64 = 10_000;
+const TARGET_DURATION: Duration = Duration::from_secs(10);
 
 /// The delay before a message that has not run is sent again. It grows while the subscriber is unreachable.
-const MIN_DELAY: u64 = 100;
-const MAX_DELAY: u64 = 5_000;
+const MIN_DELAY: Duration = Duration::from_millis(100);
+const MAX_DELAY: Duration = Duration::from_secs(5);
 
 /// The minimum delay if the handler may have run.
-const UNANSWERED_DELAY: u64 = 1_000;
+const UNANSWERED_DELAY: Duration = Duration::from_secs(1);
 
 /// The time without an answer after which a message is deferred.
-pub(super) const SILENCE_TIMEOUT: u64 = 10_000;
+pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The length to which the reason of a dead letter is truncated.
 const MAX_REASON_BYTES: usize = 4_096;
@@ -37,8 +39,8 @@ const MAX_REASON_BYTES: usize = 4_096;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)] // the fields describe the subscriber
 pub enum Event {
-    /// A durable message is delivered again after `backoff` milliseconds. `backlog` messages wait for the grain.
-    Retried { grain: ClusterIdentity, error: String, backoff: u64, backlog: u64 },
+    /// A durable message is delivered again after `backoff`. `backlog` messages wait for the grain.
+    Retried { grain: ClusterIdentity, error: String, backoff: Duration, backlog: u64 },
     /// A message is still deferred. `backlog` messages wait for the grain.
     Blocked { grain: ClusterIdentity, backlog: u64 },
     /// The grain has missed `count` messages that are not durable.
@@ -124,7 +126,7 @@ impl Cursor {
     }
 
     /// The time between two probes. The first one follows the first attempt of the durable call.
-    pub(super) fn probe_interval(&self) -> u64 {
+    pub(super) fn probe_interval(&self) -> Duration {
         retry::backoff(self.subscription.grain.identity.as_bytes(), self.probes.saturating_add(2))
     }
 
@@ -184,7 +186,7 @@ impl Cursor {
             Published::new(topic, &self.subscription, entry).into_deferred_call(&self.subscription.grain, now);
         // Also without a failure, because the sweeper may pass an earlier time before the call is stored.
         let backoff = retry::backoff(&call.id, 1);
-        call.next = now + backoff;
+        call.next = wall_time::after(now, backoff);
         match cause {
             Cause::Failed(error) => {
                 call.failures = 1;
@@ -261,7 +263,7 @@ impl Cursor {
 
     /// Applies the successful part of a report.
     fn advance(&mut self, report: &Report, context: &Context<'_>) {
-        self.resize_window(report, context.now.saturating_sub(self.began));
+        self.resize_window(report, wall_time::between(self.began, context.now));
         self.published = report.remaining.first().map(|(entry, _)| entry.published).or(report.published);
         let Some(passed) = report.passed else { return };
         self.position = self.position.max(passed.min(context.last));
@@ -276,9 +278,10 @@ impl Cursor {
     }
 
     /// The window at most doubles, so that each crash halves the distance to a poison message.
-    fn resize_window(&mut self, report: &Report, duration: u64) {
+    fn resize_window(&mut self, report: &Report, duration: Duration) {
         let accepted = if report.remaining.is_empty() { self.window } else { report.handled };
-        let in_time = (report.handled as u64 * TARGET_DURATION).div_ceil(duration.max(1));
+        let target = wall_time::millis(TARGET_DURATION);
+        let in_time = (report.handled as u64 * target).div_ceil(wall_time::millis(duration).max(1));
         let in_time = usize::try_from(in_time).unwrap_or(MAX_WINDOW);
         self.window = in_time.min(2 * accepted).clamp(1, MAX_WINDOW);
     }
@@ -304,7 +307,7 @@ impl Cursor {
                 }
                 // A member of version 0.1.2 runs the handler for each probe.
                 self.schedule_probe(now);
-                context.events.push(self.retried(error, self.retry_at - now, context.last));
+                context.events.push(self.retried(error, wall_time::between(now, self.retry_at), context.last));
             }
             _ if self.is_deferred() => {
                 self.schedule_probe(now);
@@ -313,7 +316,7 @@ impl Cursor {
             }
             MessageOutcome::Early => {
                 self.silent_since = None;
-                self.retry_at = now + MIN_DELAY;
+                self.retry_at = wall_time::after(now, MIN_DELAY);
             }
             MessageOutcome::Unanswered(error) | MessageOutcome::Unreached(error) if is_silent => {
                 return defer(entry, Cause::Silent(error));
@@ -330,23 +333,23 @@ impl Cursor {
     }
 
     /// Waits as long as the subscriber has been silent, which doubles the delay with each attempt.
-    fn retry(&mut self, error: String, min_delay: u64, context: &mut Context<'_>) {
+    fn retry(&mut self, error: String, min_delay: Duration, context: &mut Context<'_>) {
         self.silent_since.get_or_insert(self.began);
         let delay = self.silence(context.now).clamp(min_delay, MAX_DELAY);
-        self.retry_at = context.now + delay;
+        self.retry_at = wall_time::after(context.now, delay);
         context.events.push(self.retried(error, delay, context.last));
     }
 
-    fn silence(&self, now: u64) -> u64 {
-        now.saturating_sub(self.silent_since.unwrap_or(self.began))
+    fn silence(&self, now: u64) -> Duration {
+        wall_time::between(self.silent_since.unwrap_or(self.began), now)
     }
 
     fn schedule_probe(&mut self, now: u64) {
         self.probes = self.probes.saturating_add(1);
-        self.retry_at = now + self.probe_interval();
+        self.retry_at = wall_time::after(now, self.probe_interval());
     }
 
-    fn retried(&self, error: String, backoff: u64, last: u64) -> Event {
+    fn retried(&self, error: String, backoff: Duration, last: u64) -> Event {
         let backlog = last.saturating_sub(self.position);
         Event::Retried { grain: self.subscription.grain.clone(), error, backoff, backlog }
     }

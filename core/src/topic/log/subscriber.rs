@@ -8,6 +8,7 @@ use super::format::{Attempt, LiveNumber, Published};
 use crate::transaction::keys::Table;
 use crate::transaction::subscription::{DeferredMessage, SubscriberKeys, deferred_id, set_number};
 use crate::transaction::{CallEvent, Limit, Outgoing, RowChange, StoredCall, Transaction};
+use crate::wall_time;
 use crate::work::poison;
 
 /// What a grain knows when a message arrives.
@@ -120,7 +121,7 @@ impl Published {
     /// message must be recent.
     #[must_use]
     pub fn is_new_after(&self, highest: u64, now: u64) -> bool {
-        let is_recent = now.abs_diff(self.entry.published) < SILENCE_TIMEOUT / 2;
+        let is_recent = now.abs_diff(self.entry.published) < wall_time::millis(SILENCE_TIMEOUT) / 2;
         self.attempt() == Attempt::First && self.after == 0 && self.entry.number > highest && is_recent
     }
 

@@ -200,7 +200,7 @@ impl World {
         for cursor in subscribers.values().filter(|cursor| cursor.in_flight.is_none() && cursor.position < *last) {
             assert!(cursor.retry_at > self.now, "a delivery has not begun");
             let has_timer = step.next.is_some_and(|next| next <= cursor.retry_at);
-            assert!(has_timer || cursor.retry_at - self.now >= WAITING_INTERVAL);
+            assert!(has_timer || wall_time::between(self.now, cursor.retry_at) >= WAITING_INTERVAL);
         }
     }
 

@@ -1,7 +1,10 @@
 use alloc::string::ToString as _;
 use alloc::vec;
+use core::time::Duration;
 
 use super::*;
+
+const TIMEOUT: Duration = Duration::from_secs(4);
 
 fn grain(kind: &str, name: &str) -> ClusterIdentity {
     ClusterIdentity::new(kind, name)
@@ -27,18 +30,27 @@ fn repeated_and_excess_grains_are_rejected() {
 
 #[test]
 fn wait_limit_grows_within_the_deadline() {
-    assert_eq!([1, 2, 3, 9, u32::MAX].map(|attempt| wait_limit(attempt, 4_000)), [250, 1_000, 3_000, 3_000, 3_000]);
-    assert_eq!([0, 100].map(|remaining| wait_limit(1, remaining)), [0, 75]);
+    let limits = [1, 2, 3, 9, u32::MAX].map(|attempt| wait_limit(attempt, TIMEOUT).as_millis());
+    assert_eq!(limits, [250, 1_000, 3_000, 3_000, 3_000]);
+    assert_eq!([0, 100].map(|remaining| wait_limit(1, Duration::from_millis(remaining)).as_millis()), [0, 75]);
+}
+
+#[test]
+fn waits_are_whole_milliseconds() {
+    let mut limit = WaitLimit::new(1, Duration::from_micros(203_900));
+    limit.waited(Duration::from_micros(40_900), false);
+    assert_eq!(limit.next_step(Duration::MAX), Some(Duration::from_millis(113)));
+    assert_eq!([limit.probe_timeout(), limit.hop_timeout()], [54, 291].map(Duration::from_millis));
 }
 
 #[test]
 fn wait_for_the_backend_does_not_count_towards_the_limit() {
     let total_wait = |commit_latency, has_stalled| {
-        let mut limit = WaitLimit::new(1, 4_000);
-        while let Some(step) = limit.next_step(commit_latency) {
+        let mut limit = WaitLimit::new(1, TIMEOUT);
+        while let Some(step) = limit.next_step(Duration::from_millis(commit_latency)) {
             limit.waited(step, has_stalled);
         }
-        limit.waited
+        limit.waited.as_millis()
     };
     assert_eq!(total_wait(0, false), 250);
     assert!((550..1_000).contains(&total_wait(150, false)));
@@ -82,12 +94,12 @@ fn only_a_denial_hides_that_a_call_is_stored() {
 #[test]
 fn wait_continues_while_the_next_grain_makes_progress() {
     let total_wait = |stage| {
-        let mut limit = WaitLimit::new(1, 4_000);
+        let mut limit = WaitLimit::new(1, TIMEOUT);
         loop {
-            match limit.next_step(0) {
+            match limit.next_step(Duration::ZERO) {
                 Some(step) => limit.waited(step, false),
                 None if limit.extend(stage) => {}
-                None => return limit.waited,
+                None => return limit.waited.as_millis(),
             }
         }
     };
@@ -97,7 +109,8 @@ fn wait_continues_while_the_next_grain_makes_progress() {
 
 #[test]
 fn hop_outlasts_a_cancellation() {
-    assert_eq!([0, 160, 4_000].map(|remaining| WaitLimit::new(1, remaining).hop_timeout()), [100, 250, 4_000]);
+    let hop_timeout = |remaining| WaitLimit::new(1, Duration::from_millis(remaining)).hop_timeout().as_millis();
+    assert_eq!([0, 160, 4_000].map(hop_timeout), [100, 250, 4_000]);
 }
 
 #[test]

@@ -1,17 +1,21 @@
-//! How long a grain waits for the next one. Times are in milliseconds.
+//! How long a grain waits for the next one. Durations are rounded down to whole milliseconds, like those of timers.
 //!
 //! A part that waits in a mailbox may be in a cycle with a turn that awaits an earlier grain. A part that has begun
 //! awaits no grain, so giving up would only repeat its work. At its limit, a grain therefore *probes* the next one for
 //! its [`Stage`], and waits on if that makes progress.
 
+use core::time::Duration;
+
+use crate::wall_time;
+
 /// The wait limit of the first attempt, and the interval of probes.
-const FIRST_WAIT_LIMIT: u64 = 250;
+const FIRST_WAIT_LIMIT: Duration = Duration::from_millis(250);
 
 /// The next grain may wait for the commits of earlier calls, and then for that of this one.
-const AWAITED_COMMITS: u64 = 4;
+const AWAITED_COMMITS: u32 = 4;
 
 /// A cancellation gets this long even after the deadline, since the alternative is a fence, which needs the backend.
-const MIN_PROBE_TIMEOUT: u64 = 50;
+const MIN_PROBE_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// How far an attempt is at one grain. Transitions only go down this list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
@@ -31,10 +35,10 @@ pub enum Stage {
 /// because another attempt would only add to its load.
 #[derive(Debug, Clone, Copy)]
 pub struct WaitLimit {
-    limit: u64,
+    limit: Duration,
     /// The time from the start of the wait to the deadline.
-    remaining: u64,
-    pub(super) waited: u64,
+    remaining: Duration,
+    pub(super) waited: Duration,
     /// What the last probe has found.
     stage: Stage,
 }
@@ -50,36 +54,38 @@ impl Stage {
 impl WaitLimit {
     /// The arguments are those of [`wait_limit`].
     #[must_use]
-    pub fn new(attempt: u32, remaining: u64) -> Self {
-        Self { limit: wait_limit(attempt, remaining), remaining, waited: 0, stage: Stage::Waiting }
+    pub fn new(attempt: u32, remaining: Duration) -> Self {
+        let remaining = wall_time::truncate(remaining);
+        Self { limit: wait_limit(attempt, remaining), remaining, waited: Duration::ZERO, stage: Stage::Waiting }
     }
 
     /// The timeout of the call to the next grain, which has to outlast a cancellation.
     #[must_use]
-    pub fn hop_timeout(&self) -> u64 {
+    pub fn hop_timeout(&self) -> Duration {
         self.remaining.max(self.end().saturating_add(2 * MIN_PROBE_TIMEOUT))
     }
 
     /// How long to wait before asking again, given the recent latency of commits. `None` if the limit is reached.
     #[must_use]
-    pub fn next_step(&self, commit_latency: u64) -> Option<u64> {
+    pub fn next_step(&self, commit_latency: Duration) -> Option<Duration> {
         let max = if self.stage == Stage::Waiting { wait_limit(u32::MAX, self.remaining) } else { self.end() };
-        let limit = (self.limit + AWAITED_COMMITS * commit_latency).min(max);
+        let limit = self.limit.saturating_add(AWAITED_COMMITS * wall_time::truncate(commit_latency)).min(max);
         (self.waited < limit).then(|| (limit - self.waited).min(FIRST_WAIT_LIMIT / 2))
     }
 
     /// Records a step or a probe. The backend `has_stalled` if it had commits in flight, and has completed none.
-    pub const fn waited(&mut self, time: u64, has_stalled: bool) {
-        self.waited += time;
+    pub const fn waited(&mut self, time: Duration, has_stalled: bool) {
+        let time = wall_time::truncate(time);
+        self.waited = self.waited.saturating_add(time);
         if has_stalled {
-            self.limit += time;
+            self.limit = self.limit.saturating_add(time);
         }
     }
 
     /// How long to wait for the answer to a probe or a cancellation.
     #[must_use]
-    pub fn probe_timeout(&self) -> u64 {
-        (self.remaining.saturating_sub(self.waited) / 3).clamp(MIN_PROBE_TIMEOUT, FIRST_WAIT_LIMIT)
+    pub fn probe_timeout(&self) -> Duration {
+        wall_time::truncate(self.remaining.saturating_sub(self.waited) / 3).clamp(MIN_PROBE_TIMEOUT, FIRST_WAIT_LIMIT)
     }
 
     /// Handles the result of a probe. Returns `false` if the attempt is to be cancelled.
@@ -90,13 +96,13 @@ impl WaitLimit {
             Stage::Storing => self.stage != Stage::Storing,
         };
         self.stage = stage;
-        self.limit = self.waited + FIRST_WAIT_LIMIT;
+        self.limit = self.waited.saturating_add(FIRST_WAIT_LIMIT);
         makes_progress && self.waited < self.end()
     }
 
     /// The end of the wait for a part that has begun. The rest is for the cancellation.
-    const fn end(&self) -> u64 {
-        self.remaining - self.remaining / 16
+    fn end(&self) -> Duration {
+        self.remaining - wall_time::truncate(self.remaining / 16)
     }
 }
 
@@ -104,7 +110,7 @@ impl WaitLimit {
 /// a call reaches the front of a long mailbox. A quarter of the `remaining` time is kept for a fence, so that the
 /// caller learns the outcome.
 #[must_use]
-pub fn wait_limit(attempt: u32, remaining: u64) -> u64 {
-    let grown = FIRST_WAIT_LIMIT << (2 * attempt.saturating_sub(1).min(16));
-    grown.min(remaining - remaining / 4)
+pub fn wait_limit(attempt: u32, remaining: Duration) -> Duration {
+    let grown = Duration::from_millis(wall_time::millis(FIRST_WAIT_LIMIT) << (2 * attempt.saturating_sub(1).min(16)));
+    grown.min(wall_time::truncate(remaining) - wall_time::truncate(remaining / 4))
 }

@@ -20,6 +20,7 @@ use crate::transaction::interface::Environment;
 use crate::transaction::retry;
 use crate::transaction::stored::format::StoredCall;
 use crate::transaction::stored::subscription::DEFERRED;
+use crate::wall_time;
 use crate::work::poison::{self, AfterCrash};
 
 /// The maximum number of calls in a page.
@@ -166,7 +167,7 @@ impl Reader {
     ) -> bool {
         let mut call = entry.call.clone();
         // Ignore a later `paused_until`, which comes from a clock that is ahead.
-        if (now + 1..=now + poison::longest_pause(call.deaths)).contains(&call.paused_until) {
+        if (now + 1..=wall_time::after(now, poison::longest_pause(call.deaths))).contains(&call.paused_until) {
             return false;
         }
 
@@ -177,7 +178,7 @@ impl Reader {
             match poison::after_crash(&call.id, call.deaths) {
                 AfterCrash::Retry => {}
                 AfterCrash::Pause(backoff) => {
-                    call.paused_until = now + backoff;
+                    call.paused_until = wall_time::after(now, backoff);
                     call.running_on = Bytes::new();
                     self.batch(pipeline).changes.rewrite(entry, call);
                     return false;

@@ -13,6 +13,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::mem::{replace, take};
 use core::ops::Range;
+use core::time::Duration;
 
 use bytes::Bytes;
 use gristmill_messages::{ClusterIdentity, MemberId};
@@ -26,6 +27,7 @@ use crate::transaction::outcome::CallEvent;
 use crate::transaction::stored::commit::{RowChange, Rows};
 use crate::transaction::stored::format::{DueCall, Sequence, StoredCall};
 use crate::transaction::stored::keys::{self, Table};
+use crate::wall_time;
 
 /// The size of the first page of a listing. It doubles with each round.
 const FIRST_PAGE: usize = 32;
@@ -33,10 +35,10 @@ const FIRST_PAGE: usize = 32;
 const MAX_PAGE: usize = 1_024;
 
 /// A call due within this time gets a local timer, because the sweeper may pass its time before it is stored.
-const TIMER_HORIZON: u64 = 1_000;
+const TIMER_HORIZON: Duration = Duration::from_secs(1);
 
 /// Keeps a call that schedules itself for now from spinning.
-const MIN_TIMER: u64 = 100;
+const MIN_TIMER: Duration = Duration::from_millis(100);
 
 /// The number of due calls that an activation remembers. Later ones are listed again.
 const MAX_BACKLOG: usize = 100_000;
@@ -91,9 +93,9 @@ struct ListedRange {
 }
 
 /// The delay after which a grain checks for a call that it has just stored; `None` if the sweeper will find it in time.
-pub(crate) fn timer_for(time: u64, now: u64) -> Option<u64> {
-    let delay = time.saturating_sub(now);
-    (delay < TIMER_HORIZON).then(|| (delay + 1).max(MIN_TIMER))
+pub(crate) fn timer_for(time: u64, now: u64) -> Option<Duration> {
+    let delay = wall_time::between(now, time);
+    (delay < TIMER_HORIZON).then(|| (delay + Duration::from_millis(1)).max(MIN_TIMER))
 }
 
 impl Schedule {

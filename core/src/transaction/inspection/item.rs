@@ -3,6 +3,7 @@
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
@@ -14,10 +15,11 @@ use crate::transaction::series::Series;
 use crate::transaction::stored::commit::RowChange;
 use crate::transaction::stored::format::StoredCall;
 use crate::transaction::stored::subscription::DeferredMessage;
+use crate::wall_time;
 use crate::work::retry::{MAX_BACKOFF, total_backoff};
 
 /// A wake-up that is overdue by less than this is about to run, and not of interest by itself.
-const WAKE_UP_DELAY: u64 = 10_000;
+const WAKE_UP_DELAY: Duration = Duration::from_secs(10);
 
 /// The status of a call or a job, most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
@@ -115,7 +117,7 @@ impl Item {
     pub fn of_call(entry: &Entry, now: u64) -> Option<Self> {
         let call = &entry.call;
         let has_failed_itself = call.deaths > 0 || call.failures > 0 && Jobs::failing_in(call).is_none();
-        if entry.is_wake_up() && !has_failed_itself && now < entry.expected_at().saturating_add(WAKE_UP_DELAY) {
+        if entry.is_wake_up() && !has_failed_itself && now < wall_time::after(entry.expected_at(), WAKE_UP_DELAY) {
             return None;
         }
         Some(Self::of_entry(entry, now))
@@ -185,7 +187,7 @@ impl Item {
     /// allow.
     pub(super) fn has_status_since(&self) -> u64 {
         match self.next_attempt.filter(|_| self.status() == Status::Failing && !self.is_job) {
-            Some(next) => next.saturating_sub(total_backoff(&self.id, self.attempts)).max(self.since),
+            Some(next) => wall_time::before(next, total_backoff(&self.id, self.attempts)).max(self.since),
             None => self.since,
         }
     }
@@ -222,7 +224,7 @@ impl Entry {
     pub fn end_backoffs(&self, now: u64) -> Vec<(Bytes, RowChange)> {
         let StoredCall { kind, name, method, id, sender, .. } = self.call.clone();
         let mut changes = Changes::default();
-        let due = now + MAX_BACKOFF;
+        let due = wall_time::after(now, MAX_BACKOFF);
         changes.send(&StoredCall { kind, name, method, id, sender, sent: now, due, ..StoredCall::default() });
         changes.take_rows()
     }

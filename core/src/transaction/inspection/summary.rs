@@ -4,6 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::mem::swap;
+use core::time::Duration;
 
 use gristmill_messages::ClusterIdentity;
 
@@ -14,8 +15,8 @@ use crate::transaction::stored::topic_backlog::TopicBacklog;
 /// A grain with this many waiting calls has a backlog, however recent they are.
 pub const LARGE_BACKLOG: u64 = 1_000;
 
-/// A call that has waited for this many milliseconds is delayed.
-pub const LONG_WAIT: u64 = 30_000;
+/// A call that has waited for this long is delayed.
+pub const LONG_WAIT: Duration = Duration::from_secs(30);
 
 /// The number of groups of one status. The calls of further ones are counted without their kind and method.
 const MAX_GROUPS: usize = 32;

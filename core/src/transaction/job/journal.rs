@@ -25,6 +25,7 @@ use super::refused::RefusedSteps;
 use crate::transaction::stored::commit::Rows;
 use crate::transaction::stored::format::{MAX_STEPS, StoredCall, hash_128};
 use crate::transaction::stored::keys;
+use crate::wall_time;
 
 /// The total size of the names and results that a job may record. An attempt loads them all.
 pub const MAX_JOURNAL_BYTES: usize = 8 * 1024 * 1024;
@@ -267,15 +268,15 @@ impl Journal {
         Ok(())
     }
 
-    /// Returns the records that have to be stored before another step begins. `elapsed` is the age of the attempt in
-    /// milliseconds, which none of its expired timers can exceed.
-    pub fn take_timeouts(&mut self, elapsed: u64) -> Vec<Step> {
+    /// Returns the records that have to be stored before another step begins. `elapsed` is the age of the attempt,
+    /// which none of its expired timers can exceed.
+    pub fn take_timeouts(&mut self, elapsed: Duration) -> Vec<Step> {
         let mut records = Vec::new();
         for key in take(&mut self.timeouts) {
             if self.recorded.contains_key(&key) {
                 continue;
             }
-            let value = elapsed.to_string().into();
+            let value = wall_time::millis(elapsed).to_string().into();
             let record = Step { name: key.name, number: key.number, value, ..Step::default() };
             // If the journal is full, the next step ends the job.
             if self.reserve(&record) {

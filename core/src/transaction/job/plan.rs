@@ -3,17 +3,19 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::mem::take;
+use core::time::Duration;
 
 use gristmill_messages::MemberId;
 
 use super::message::{JobId, Runner};
 use super::table::{JobTurn, Jobs, WAKE_INTERVAL};
+use crate::wall_time;
 
-/// How often a runner that has lost its activation reports its jobs, in milliseconds.
-pub const HEARTBEAT_INTERVAL: u64 = 1_000;
+/// How often a runner that has lost its activation reports its jobs.
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A runner that has sent no heartbeat for this long loses its jobs.
-pub const HEARTBEAT_TIMEOUT: u64 = 10_000;
+pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What an activation knows about the runners of earlier activations.
 #[derive(Debug)]
@@ -100,7 +102,7 @@ impl Runners {
             let next = match job.progress.runner.filter(|runner| *runner != self.me) {
                 Some(other) => {
                     plan.needs_wake_up |= self.loss(other, now, is_alive).is_some();
-                    now + HEARTBEAT_INTERVAL
+                    wall_time::after(now, HEARTBEAT_INTERVAL)
                 }
                 None if job.progress.retry_at > now => job.progress.retry_at,
                 None => {
@@ -120,7 +122,7 @@ impl Runners {
                 None => waits_until(id).or(Some(job.progress.retry_at)),
                 Some(runner) => waits_until(id).filter(|_| runner == self.me),
             };
-            resumes_at.is_some_and(|time| time > now + WAKE_INTERVAL)
+            resumes_at.is_some_and(|time| time > wall_time::after(now, WAKE_INTERVAL))
         })
     }
 
@@ -140,7 +142,7 @@ impl Runners {
         let before: Vec<_> = jobs.jobs.iter().map(|(id, job)| (id.clone(), job.progress)).collect();
         for (id, progress) in before {
             let other = progress.runner.filter(|runner| *runner != self.me);
-            let waits = waits_until(&id).filter(|end| *end > now + WAKE_INTERVAL);
+            let waits = waits_until(&id).filter(|end| *end > wall_time::after(now, WAKE_INTERVAL));
             match other.and_then(|other| self.loss(other, now, is_alive)) {
                 Some(Loss::Crashed) => jobs.recover(&id, turn),
                 Some(Loss::Silent) => jobs.change(&id, turn, |progress| progress.runner = None),
@@ -152,7 +154,7 @@ impl Runners {
             let next_attempt = if progress.runner.is_none() { progress.retry_at } else { now };
             first = first.min(waits.unwrap_or(next_attempt));
         }
-        jobs.schedule_wake_up(Some(first).filter(|first| *first > now + WAKE_INTERVAL), turn);
+        jobs.schedule_wake_up(Some(first).filter(|first| *first > wall_time::after(now, WAKE_INTERVAL)), turn);
     }
 
     fn loss(&self, runner: Runner, now: u64, is_alive: &dyn Fn(MemberId) -> bool) -> Option<Loss> {
@@ -160,7 +162,7 @@ impl Runners {
             return Some(Loss::Crashed);
         }
         let last_heard = self.heard.get(&runner).copied().unwrap_or(self.activated);
-        (now.abs_diff(last_heard) > HEARTBEAT_TIMEOUT).then_some(Loss::Silent)
+        (wall_time::distance(last_heard, now) > HEARTBEAT_TIMEOUT).then_some(Loss::Silent)
     }
 }
 

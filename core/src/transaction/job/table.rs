@@ -7,6 +7,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem::take;
 use core::ops::Range;
+use core::time::Duration;
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
@@ -23,12 +24,13 @@ use crate::transaction::retry::{self, Replacement};
 use crate::transaction::stored::commit::{RowChange, Rows};
 use crate::transaction::stored::format::{JOB, MAX_STEPS, StoredCall, encoded, hash_128};
 use crate::transaction::stored::keys;
+use crate::wall_time;
 use crate::work::concurrency::{MAX_JOBS, MAX_TOTAL_JOBS, has_room_for_job};
 use crate::work::poison::{self, AfterCrash};
 use crate::work::retry::{backoff, has_expired};
 
-/// How soon the wake-up is due while a job runs, in milliseconds.
-pub const WAKE_INTERVAL: u64 = 10_000;
+/// How soon the wake-up is due while a job runs.
+pub const WAKE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The backoff of a held job stops growing at this many failures, so that it resumes within a minute of a deploy.
 const MAX_HELD_FAILURES: u32 = 6;
@@ -303,7 +305,7 @@ impl Jobs {
         let deaths = self.jobs.get(job).map_or(0, |job| job.progress.deaths).saturating_add(1);
         let retry_at = match poison::after_crash(job, deaths) {
             AfterCrash::Retry => 0,
-            AfterCrash::Pause(backoff) => turn.now + backoff,
+            AfterCrash::Pause(backoff) => wall_time::after(turn.now, backoff),
             AfterCrash::Reject => {
                 let error = "DEADLY: it has repeatedly crashed its process".into();
                 return self.reject(job, error, Refusals::default(), turn);
@@ -350,8 +352,8 @@ impl Jobs {
     pub fn stand_by<S>(&mut self, turn: &mut JobTurn<'_, S>) {
         if let Some(Outgoing::Schedule(_, call)) = turn.transaction.calls.last_mut().filter(|_| self.is_watched) {
             call.next = call.due;
-            call.due += STANDBY;
-            self.standby_until = turn.now + STANDBY;
+            call.due = wall_time::after(call.due, STANDBY);
+            self.standby_until = wall_time::after(turn.now, STANDBY);
         }
     }
 
@@ -375,7 +377,7 @@ impl Jobs {
 
         let mut call = StoredCall::new(grain, JOB, Bytes::new(), u128::from_be_bytes(id));
         call.sender = Some(grain.clone());
-        call.due = later.unwrap_or(now + WAKE_INTERVAL);
+        call.due = later.unwrap_or(wall_time::after(now, WAKE_INTERVAL));
         call.sent = self.jobs.values().map(|job| job.call.waits_since()).fold(now, u64::min);
         if let Some(job) = self.jobs.values().filter_map(StartedJob::failing).max_by_key(|job| job.attempts) {
             call.failures = job.attempts;
@@ -489,7 +491,7 @@ impl Jobs {
 
         // The change then schedules the wake-up again, with this failure.
         self.is_watched = false;
-        let retry_at = now + backoff;
+        let retry_at = wall_time::after(now, backoff);
         self.change(id, turn, |old| {
             *old = Progress { position, runner: None, retry_at, failing_since, is_held, ..*old }
         });

@@ -16,6 +16,7 @@ use crate::transaction::stored::format::{Sequence, encoded};
 use crate::transaction::{
     Entry, Environment, MAX_DEATHS, Outgoing, RowChange, StoredCall, StoredJob, Transaction, keys, retry,
 };
+use crate::wall_time;
 
 const NOW: u64 = 1_000_000;
 const ID: JobId = Bytes::from_static(b"0123456789abcdef");
@@ -345,17 +346,20 @@ fn job_for_the_own_grain_starts_in_the_same_turn() {
     let other = StoredCall { name: "bob".into(), ..call() };
     grain.change(false, vec![Outgoing::Send(call()), Outgoing::Send(other.clone())]);
     assert!(grain.jobs.is_claimed(&ID, OLD));
-    assert_eq!((grain.sent, grain.wake_up), (vec![other], Some(NOW + WAKE_INTERVAL)));
+    assert_eq!((grain.sent, grain.wake_up), (vec![other], Some(wall_time::after(NOW, WAKE_INTERVAL))));
 }
 
 #[test]
 fn next_activation_waits_while_it_hears_the_runner() {
     let mut grain = Grain::with(call()).moved();
     let mut runners = Runners::new(NEXT, NOW);
-    grain.now += HEARTBEAT_TIMEOUT + 1;
+    grain.now += wall_time::millis(HEARTBEAT_TIMEOUT) + 1;
     assert!(grain.plan(&runners, true).needs_wake_up);
     runners.heard(OLD, NOW + 1);
-    assert_eq!(grain.plan(&runners, true), Plan { next: Some(grain.now + HEARTBEAT_INTERVAL), ..Plan::default() });
+    assert_eq!(
+        grain.plan(&runners, true),
+        Plan { next: Some(wall_time::after(grain.now, HEARTBEAT_INTERVAL)), ..Plan::default() }
+    );
     assert!(grain.plan(&runners, false).needs_wake_up);
 
     let last = Message { runner: OLD, request: Some(Request::Heartbeat(Heartbeat::default())), ..Message::default() };
@@ -392,7 +396,10 @@ fn planner_polls_a_runner_after_the_clock_has_gone_back() {
     let runners = Runners::new(NEXT, NOW);
     let mut planner = Planner::default();
     for now in [NOW, NOW - 5_000] {
-        assert_eq!(planner.plan(&runners, &grain.jobs, now, &|_| true).next, Some(now + HEARTBEAT_INTERVAL));
+        assert_eq!(
+            planner.plan(&runners, &grain.jobs, now, &|_| true).next,
+            Some(wall_time::after(now, HEARTBEAT_INTERVAL))
+        );
     }
 }
 
@@ -450,7 +457,7 @@ fn waiting_job_is_woken_at_its_deadline_or_by_a_save() {
     grain.change(false, vec![]);
     assert_eq!((grain.wake_up, grain.jobs.is_busy(), grain.jobs.is_claimed(&ID, OLD)), (Some(deadline), false, false));
     grain.change(true, vec![]);
-    assert_eq!((grain.wake_up, grain.jobs.is_busy()), (Some(NOW + WAKE_INTERVAL), true));
+    assert_eq!((grain.wake_up, grain.jobs.is_busy()), (Some(wall_time::after(NOW, WAKE_INTERVAL)), true));
 }
 
 #[test]
@@ -540,7 +547,7 @@ fn time_in_which_a_job_is_held_does_not_expire_it() {
         };
         grain.turn(|jobs, turn| jobs.apply(message, turn));
         grain = grain.moved();
-        grain.now += 2 * crate::work::retry::FALLBACK_TIMEOUT;
+        grain.now += wall_time::millis(2 * crate::work::retry::FALLBACK_TIMEOUT);
     }
     assert_eq!(grain.sent.len(), 1);
 }

@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::{Machine, Out, Status};
 use crate::transaction::batch::pipeline::{Batch, BatchKind};
@@ -14,8 +15,8 @@ use crate::transaction::stored::format::JOB;
 use crate::transaction::write_behind::{Change, Event, Flush, Input, ParkedFlush, UnsavedState, WriteBehind};
 
 impl<C, S: Clone, E: Clone> Machine<C, S, E> {
-    /// Lets turns write behind. Their changes are stored within `delay` milliseconds.
-    pub fn enable_write_behind(&mut self, delay: u64) {
+    /// Lets turns write behind. Their changes are stored within `delay`.
+    pub fn enable_write_behind(&mut self, delay: Duration) {
         self.write_behind = Some(Box::new(WriteBehind::new(delay)));
     }
 

@@ -18,6 +18,7 @@ use crate::transaction::recovery::{
 use crate::transaction::snapshot::Snapshot;
 use crate::transaction::stored::commit::{RowChange, Write};
 use crate::transaction::stored::keys;
+use crate::wall_time;
 
 impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     /// Lets a grain with snapshots outlive its failed commits.
@@ -128,7 +129,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         if self.version.has_record() || batch.deletion.is_some() || batch.is_release() {
             return;
         }
-        let receipt = Receipt { id: self.version.draw(), valid_until: now.saturating_add(RECEIPT_LIFETIME) };
+        let receipt = Receipt { id: self.version.draw(), valid_until: wall_time::after(now, RECEIPT_LIFETIME) };
         batch.receipt = Some(receipt);
         rows.push((self.receipt_key(receipt.id), receipt.of_commit()));
         if self.recovery.last_receipt != 0 {

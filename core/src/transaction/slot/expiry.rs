@@ -1,14 +1,17 @@
 //! Finds the answers of a slot that have expired, through the backend's index of their times.
 
+use core::time::Duration;
+
 use bytes::Bytes;
 use prost::Message as _;
 
 use crate::transaction::stored::commit::Rows;
 use crate::transaction::stored::format::StoredAnswer;
 use crate::transaction::stored::index_scan::IndexScan;
+use crate::wall_time;
 
 /// The interval at which the index is read from its start, for answers that were stored with an earlier time.
-const RESTART_INTERVAL: u64 = 30 * 60 * 1_000;
+const RESTART_INTERVAL: Duration = Duration::from_secs(30 * 60);
 
 #[derive(Debug, Default)]
 pub(super) struct Expiry {
@@ -21,12 +24,12 @@ pub(super) struct Expiry {
 
 impl Expiry {
     /// The next scan, if more answers have expired.
-    pub(super) fn scan(&mut self, slot: u8, retention: u64, now: u64, limit: usize) -> Option<IndexScan> {
-        if now.abs_diff(self.restarted) >= RESTART_INTERVAL {
+    pub(super) fn scan(&mut self, slot: u8, retention: Duration, now: u64, limit: usize) -> Option<IndexScan> {
+        if wall_time::distance(self.restarted, now) >= RESTART_INTERVAL {
             self.from = 0;
             self.restarted = now;
         }
-        self.until = IndexScan::round_down(now.saturating_sub(retention));
+        self.until = IndexScan::round_down(wall_time::before(now, retention));
         (self.from < self.until).then_some(IndexScan::Answers { slot, times: self.from..self.until, limit })
     }
 

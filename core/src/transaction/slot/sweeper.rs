@@ -16,6 +16,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::convert::Infallible;
 use core::ops::Range;
+use core::time::Duration;
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
@@ -28,6 +29,7 @@ use crate::transaction::stored::commit::{Record, RowChange, Rows, Write};
 use crate::transaction::stored::format::{Due, DueCall, StoredCall};
 use crate::transaction::stored::index_scan::IndexScan;
 use crate::transaction::stored::keys::{self, Table};
+use crate::wall_time;
 
 /// The number of inboxes, and of overdue rows, that a tick visits.
 const PAGE: usize = 128;
@@ -42,7 +44,7 @@ const NEW_PAGE: usize = 512;
 const MAX_NEW_PAGES: usize = 16;
 
 /// A more recent call is left to its sender's wake.
-const WAKE_TIMEOUT: u64 = 500;
+const WAKE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// An action requested by a [`Sweeper`] or an [`Upkeep`](crate::transaction::Upkeep). Each except a wake gets one
 /// [`Response`].
@@ -298,7 +300,7 @@ impl Sweeper {
         let since = StoredCall::decode(value.clone()).ok().map(|call| call.waits_since()).filter(|since| *since > 0);
         self.oldest = self.oldest.into_iter().chain(since).min();
         // A time in the future comes from a clock that is ahead, and delays nothing.
-        if since.is_none_or(|since| since > now || now - since >= WAKE_TIMEOUT) {
+        if since.is_none_or(|since| since > now || wall_time::between(since, now) >= WAKE_TIMEOUT) {
             let number = keys::parse_inbox(key).map_or(0, |(_, number)| number);
             out.effect(Request::Wake(grain, Due { number, ..Due::default() }));
         }

@@ -10,20 +10,22 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
+use core::time::Duration;
 
 use bytes::Bytes;
 
 use crate::transaction::stored::commit::Rows;
 use crate::transaction::stored::keys;
+use crate::wall_time;
 
 /// The number of inboxes that are remembered. With more, the sweeper reads the whole slot.
 pub(super) const MAX_INBOXES: usize = 256;
 
 /// How far before its time a `D` row may be stored and still be found at once. A grain sets a timer for earlier ones.
-const DUE_MARGIN: u64 = 2_000;
+const DUE_MARGIN: Duration = Duration::from_secs(2);
 
-const MIN_PASS_INTERVAL: u64 = 10 * 60 * 1_000;
-const MAX_PASS_INTERVAL: u64 = 6 * 60 * 60 * 1_000;
+const MIN_PASS_INTERVAL: Duration = Duration::from_secs(10 * 60);
+const MAX_PASS_INTERVAL: Duration = Duration::from_secs(6 * 60 * 60);
 
 #[derive(Debug)]
 pub(super) struct SlotTracker {
@@ -51,8 +53,8 @@ enum Coverage {
 }
 
 /// The time between two passes over a slot. It doubles with the age of the snapshot, as the cost of a pass does.
-pub(super) fn pass_interval(since: u64, last_pass: u64) -> u64 {
-    last_pass.saturating_sub(since).clamp(MIN_PASS_INTERVAL, MAX_PASS_INTERVAL)
+pub(super) fn pass_interval(since: u64, last_pass: u64) -> Duration {
+    wall_time::between(since, last_pass).clamp(MIN_PASS_INTERVAL, MAX_PASS_INTERVAL)
 }
 
 impl SlotTracker {
@@ -69,7 +71,7 @@ impl SlotTracker {
 
     /// Begins a tick. Returns the sequence number after which to read, unless the whole slot has to be read.
     pub(super) fn tick(&mut self, now: u64, horizon: u64) -> Option<u64> {
-        if now.abs_diff(self.restarted) >= pass_interval(self.since, self.restarted) {
+        if wall_time::distance(self.restarted, now) >= pass_interval(self.since, self.restarted) {
             *self = Self { since: self.since, ..Self::new(now) };
         }
         self.horizon = horizon;
@@ -122,7 +124,7 @@ impl SlotTracker {
     /// Handles the first page of the `D` rows that were due at `until`.
     pub(super) fn found_due(&mut self, rows: &Rows, until: u64) {
         let first = rows.iter().find_map(|(key, _)| keys::parse_due(key)).map_or(until, |(time, _)| time);
-        self.due_from = first.saturating_sub(DUE_MARGIN);
+        self.due_from = wall_time::before(first, DUE_MARGIN);
     }
 }
 

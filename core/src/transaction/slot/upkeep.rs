@@ -9,6 +9,7 @@ use alloc::format;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::mem::{replace, take};
+use core::time::Duration;
 
 use bytes::Bytes;
 use gristmill_messages::{ClusterIdentity, StableHasher};
@@ -24,14 +25,19 @@ use crate::transaction::retry;
 use crate::transaction::stored::commit::{NewState, Record, RowChange, Rows, StateChange, Write};
 use crate::transaction::stored::format::encoded;
 use crate::transaction::stored::keys::{self, Table};
+use crate::wall_time;
 
 const PAGE: usize = 500;
 
 /// A pass that has taken less than this is cheap to repeat, and stores its cursor only together with other changes.
-const LONG_PASS: u64 = 5_000;
+const LONG_PASS: Duration = Duration::from_secs(5);
 
 /// How often a backend without an index is asked again, because an operator may create it.
-const INDEX_CHECK_INTERVAL: u64 = 10_000;
+const INDEX_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The bounds of the time between the starts of two passes, unless the backend has an old snapshot.
+const MIN_INTERVAL: Duration = Duration::from_secs(10);
+const MAX_INTERVAL: Duration = Duration::from_secs(30 * 60);
 
 /// A maintenance job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +45,7 @@ pub enum Job {
     /// Removes expired answers. If the backend has no index of their times, reads them all, at least every 30 minutes.
     Answers {
         /// How long an answer is kept.
-        retention: u64,
+        retention: Duration,
     },
     /// Every 10 s, a page in each tick: counts the calls, sends the fallbacks of those that have waited for a day,
     /// removes orphaned markers, and restores missing `D` rows. Much less often while the backend has an old snapshot.
@@ -156,10 +162,10 @@ impl Job {
         }
     }
 
-    fn interval(self) -> u64 {
+    fn interval(self) -> Duration {
         match self {
-            Self::Answers { retention } => retention.clamp(10 * 1_000, 30 * 60 * 1_000),
-            Self::Calls(_) => 10 * 1_000,
+            Self::Answers { retention } => wall_time::truncate(retention).clamp(MIN_INTERVAL, MAX_INTERVAL),
+            Self::Calls(_) => MIN_INTERVAL,
         }
     }
 }
@@ -320,7 +326,7 @@ impl Upkeep {
             self.scan(now, out);
             return;
         };
-        if self.index_missed_at.is_some_and(|time| now.abs_diff(time) < INDEX_CHECK_INTERVAL) {
+        if self.index_missed_at.is_some_and(|time| wall_time::distance(time, now) < INDEX_CHECK_INTERVAL) {
             self.scan(now, out);
         } else if let Some(scan) = self.expiry.scan(self.slot, retention, now, PAGE) {
             out.effect(Request::ScanIndex(scan));
@@ -335,8 +341,8 @@ impl Upkeep {
             let Checkpoint { started, counted, .. } = self.progress;
             // An old snapshot keeps the rows of handled calls, which makes a pass expensive. Dead letters are few.
             let snapshot = self.snapshot.filter(|_| table != Table::DeadLetters);
-            let deferred = snapshot.map_or(0, |since| tracker::pass_interval(since, started));
-            if now.abs_diff(started) < self.job.interval().max(deferred) {
+            let deferred = snapshot.map_or(Duration::ZERO, |since| tracker::pass_interval(since, started));
+            if wall_time::distance(started, now) < self.job.interval().max(deferred) {
                 return;
             }
             self.progress = Checkpoint {
@@ -385,7 +391,7 @@ impl Upkeep {
     }
 
     fn commit(&mut self, page: Box<Page>, now: u64, out: &mut SlotOut) {
-        let is_long = page.is_full && now.abs_diff(page.progress.started) >= LONG_PASS;
+        let is_long = page.is_full && wall_time::distance(page.progress.started, now) >= LONG_PASS;
         let removes_cursor = self.has_stored_cursor && page.progress.cursor.is_empty();
         if page.changes.is_empty() && !is_long && !removes_cursor {
             self.finish(*page, now, out);
@@ -440,7 +446,7 @@ impl Page {
             }
             Job::Answers { retention } => {
                 for (key, value) in rows {
-                    if answered(&value).is_some_and(|time| now.saturating_sub(time) > retention) {
+                    if answered(&value).is_some_and(|time| wall_time::between(time, now) > retention) {
                         self.changes.put(key, RowChange::Clear);
                     }
                 }

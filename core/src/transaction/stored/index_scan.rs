@@ -1,6 +1,9 @@
 //! Reads through the optional secondary indexes of a storage backend.
 
 use core::ops::Range;
+use core::time::Duration;
+
+use crate::wall_time;
 
 /// A read of rows through a secondary index, which a storage backend may lack.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,12 +31,12 @@ pub enum IndexScan {
 }
 
 impl IndexScan {
-    /// The resolution of the times of [`Answers`](Self::Answers), in milliseconds.
-    pub const TIME_STEP: u64 = 1 << 14;
+    /// The resolution of the times of [`Answers`](Self::Answers).
+    pub const TIME_STEP: Duration = Duration::from_millis(1 << 14);
 
     /// Rounds a time down to a multiple of [`TIME_STEP`](Self::TIME_STEP).
     #[must_use]
     pub const fn round_down(time: u64) -> u64 {
-        time - time % Self::TIME_STEP
+        time - time % wall_time::millis(Self::TIME_STEP)
     }
 }

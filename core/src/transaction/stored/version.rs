@@ -4,12 +4,15 @@
 //! commit of this activation either detects or prevents that. Until then, an activation that is called or watched
 //! rechecks the version whenever its age has doubled.
 
+use core::time::Duration;
+
 use gristmill_messages::{ClusterIdentity, StableHasher};
 
 use super::commit::{NewData, NewState, Record, StateChange};
+use crate::wall_time;
 
 /// The age of an activation at the first check. Storage backends take about as long to time out a commit.
-const FIRST_CHECK: u64 = 2_000;
+const FIRST_CHECK: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(crate) struct Version {
@@ -184,7 +187,7 @@ impl Version {
 
     pub(crate) fn needs_check(&self, now: impl FnOnce() -> u64) -> bool {
         let Some(Unfenced { since, last_check }) = self.unfenced else { return false };
-        let interval = last_check.abs_diff(since).max(FIRST_CHECK);
+        let interval = last_check.abs_diff(since).max(wall_time::millis(FIRST_CHECK));
         now().abs_diff(last_check) >= interval
     }
 

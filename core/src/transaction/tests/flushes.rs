@@ -1,5 +1,7 @@
 //! Changes that are written behind, and their flushes.
 
+use core::time::Duration;
+
 use super::*;
 use crate::transaction::recovery::{self, Durability};
 use crate::transaction::write_behind::Effect::{Encode, SetTimer};
@@ -11,9 +13,10 @@ impl Activation {
     fn unsaved() -> Self {
         let mut this = Self::loaded();
         this.0.enable_recovery(Durability::Stored);
-        this.0.enable_write_behind(1_000);
+        this.0.enable_write_behind(Duration::from_secs(1));
         assert_eq!(this.0.change_in_memory(Snapshot::new("a")), Change::First);
-        assert!(matches!(this.step(Input::WriteBehind(Changed))[..], [Effect::WriteBehind(SetTimer(700..=900))]));
+        let effects = this.step(Input::WriteBehind(Changed));
+        assert!(matches!(effects[..], [Effect::WriteBehind(SetTimer(it))] if (700..=900).contains(&it.as_millis())));
         this
     }
 
@@ -102,7 +105,7 @@ fn turn_behind_a_parked_flush_is_never_sent() {
 #[test]
 fn turn_in_flight_is_fenced_unless_it_was_applied() {
     let mut alice = Activation::loaded();
-    alice.0.enable_write_behind(1_000);
+    alice.0.enable_write_behind(Duration::from_secs(1));
     assert_eq!(alice.0.flush_to_park(), None);
     alice.write("a");
     alice.prepare();

@@ -4,6 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 
 use super::*;
+use crate::wall_time;
 
 fn key(number: usize) -> IdempotencyKey {
     IdempotencyKey::new(&grain("alice"), "pay", &format!("{number}"), b"").unwrap()
@@ -276,8 +277,8 @@ fn batch_of_many_rows_makes_the_next_turn_wait() {
 
 #[test]
 fn expiry_reads_each_span_of_time_once() {
-    const STEP: u64 = IndexScan::TIME_STEP;
-    let mut upkeep = Upkeep::new(Job::Answers { retention: STEP }, 3, 0);
+    const STEP: u64 = wall_time::millis(IndexScan::TIME_STEP);
+    let mut upkeep = Upkeep::new(Job::Answers { retention: IndexScan::TIME_STEP }, 3, 0);
     let mut out = Outbox::new();
     let mut step = |now, response| {
         upkeep.handle(now, response, &mut out);

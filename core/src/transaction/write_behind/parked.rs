@@ -7,6 +7,7 @@
 //! The successor derives the index entries from the two records, because its program may have other indexes.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
@@ -87,9 +88,9 @@ impl ParkedFlush {
         }
     }
 
-    /// The delay after this many failed attempts, in milliseconds.
+    /// The delay after this many failed attempts.
     #[must_use]
-    pub fn backoff(&self, attempts: u32) -> u64 {
+    pub fn backoff(&self, attempts: u32) -> Duration {
         backoff(attempts, self.version)
     }
 

@@ -8,8 +8,10 @@ use core::time::Duration;
 
 use prost::Message as _;
 
+use crate::wall_time;
+
 /// Scheduled calls are up to a second late, so a series could not keep a shorter interval.
-const MIN_INTERVAL: u64 = 1_000;
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
 const WEEKDAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
 
@@ -148,7 +150,7 @@ impl Rule {
             Unit::Months => 31,
             Unit::Wrapped => return Err(RecurrenceError::Unsupported),
         };
-        let min_count = if self.is_interval() { MIN_INTERVAL } else { 1 };
+        let min_count = if self.is_interval() { wall_time::millis(MIN_INTERVAL) } else { 1 };
         if self.count < min_count {
             return Err(RecurrenceError::PeriodTooShort);
         }

@@ -8,6 +8,7 @@ use gristmill_core::transaction::{
     self, Appended, CommitError, Environment, IdempotencyKey, Load, Machine, Record, RowChange, StoredCall,
     TurnOutcome, Verdict, Write, recovery,
 };
+use gristmill_core::wall_time;
 use gristmill_messages::{ActivationEpoch, MemberId};
 use prost::Message as _;
 use rand::RngExt as _;
@@ -295,7 +296,7 @@ impl World {
             Effect::RunKeyed(caller) => self.begin_turn(number, caller, None),
             Effect::Reply(caller, verdict) if caller.arrival.is_some() => self.answer_read(number, caller, verdict),
             Effect::Reply(caller, verdict) => self.reply(number, caller, verdict),
-            Effect::SetTimer(delay) => self.schedule(delay, Event::Input(number, Input::Timer)),
+            Effect::SetTimer(delay) => self.schedule(wall_time::millis(delay), Event::Input(number, Input::Timer)),
             Effect::WakeGrain(grain, due) => self.wake(&grain, due),
             Effect::Reload if cell.history.is_some() => self.check(Err(("R7", format!("cell {number} is reloaded")))),
             Effect::Reload if self.defect == Some(Defect::NoReload) => {}

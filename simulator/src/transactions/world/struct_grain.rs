@@ -5,6 +5,7 @@ use std::mem::take;
 
 use gristmill_core::transaction::recovery::{self, Durability};
 use gristmill_core::transaction::{Machine, Snapshot, Transaction, TurnOutcome, Verdict};
+use gristmill_core::wall_time;
 use rand::RngExt as _;
 
 use super::io::{Owner, Query};
@@ -44,7 +45,7 @@ impl World {
                 self.ask(Owner::Cell(number), Query::Commit(*write));
             }
             recovery::Effect::Backoff(delay) => {
-                self.schedule(delay, Event::Input(number, Input::Recovery(recovery::Input::Retry)));
+                self.schedule(wall_time::millis(delay), Event::Input(number, Input::Recovery(recovery::Input::Retry)));
             }
             recovery::Effect::Complete(_) => {}
             recovery::Effect::Commit(_) => unreachable!("only the simulation of real nodes has flushes and hooks"),

@@ -96,7 +96,7 @@ impl Observed {
         if work.kind == WorkKind::Reminder
             && let Some(failure) = self.grain(&work.grain).and_then(|grain| grain.failures.get(&work.method))
         {
-            let backoff = Duration::from_millis(retry::shortest_backoff(failure.count)).max(REMINDER_LEASE);
+            let backoff = retry::shortest_backoff(failure.count).max(REMINDER_LEASE);
             work.error = Some(failure.error.clone());
             work.due = (failure.at + backoff).as_millis().try_into().ok();
         }

@@ -9,7 +9,6 @@ use gristmill_core::transaction::job::{Request, StepOrder};
 use tokio::task::coop::has_budget_remaining;
 
 use crate::grain::struct_grain::shared::run::Run;
-use crate::runtime::clock::milliseconds;
 
 /// A function that still wakes itself after this many polls counts as blocked, because the work of a step may spin.
 const MAX_POLLS: usize = 16;
@@ -85,7 +84,7 @@ impl Run {
         if self.is_halted() {
             return;
         }
-        let records = self.lock().journal.take_timeouts(milliseconds(self.began.elapsed()));
+        let records = self.lock().journal.take_timeouts(self.began.elapsed());
         for record in records {
             drop(self.enqueue(Request::Record(record), None));
         }

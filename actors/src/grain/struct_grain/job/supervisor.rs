@@ -240,7 +240,7 @@ impl Supervisor {
         let needs_heartbeats = has_claims || lock(&host.runs).values().any(|run| run.is_busy());
         if host.activation.driver.pipeline.is_broken() {
             // The heartbeat activates the grain again, whose next commit may fail too.
-            sleep(Duration::from_millis(HEARTBEAT_INTERVAL)).await;
+            sleep(HEARTBEAT_INTERVAL).await;
         }
         self.finish_steps(needs_heartbeats).await;
     }
@@ -251,7 +251,7 @@ impl Supervisor {
         let others: Vec<_> = self.handles.keys().filter(|job| Some(*job) != deleting_job.as_ref()).cloned().collect();
         self.abort(&others);
         if deleting_job.is_some() {
-            sleep(Duration::from_millis(HEARTBEAT_INTERVAL)).await;
+            sleep(HEARTBEAT_INTERVAL).await;
         }
         self.tasks.shutdown().await;
     }
@@ -289,7 +289,7 @@ impl Supervisor {
                         return;
                     }
                     heartbeats.push(send_heartbeat(&grain, host.me, self.handles.keys().cloned().collect()));
-                    next = Instant::now() + Duration::from_millis(HEARTBEAT_INTERVAL);
+                    next = Instant::now() + HEARTBEAT_INTERVAL;
                 }
             }
         }
@@ -308,7 +308,7 @@ impl Supervisor {
     /// How long heartbeats are sent to a grain that does not answer.
     fn unreachable_timeout(&self) -> Duration {
         // The last heartbeat only saves the next activation from waiting for its timeout.
-        if self.handles.is_empty() { Duration::from_millis(HEARTBEAT_TIMEOUT) } else { MAX_UNREACHABLE }
+        if self.handles.is_empty() { HEARTBEAT_TIMEOUT } else { MAX_UNREACHABLE }
     }
 
     fn start(&mut self, job: JobId, jobs: &Jobs, suspicion: Suspicion) {

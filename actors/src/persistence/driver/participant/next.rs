@@ -1,7 +1,6 @@
 //! What follows a part: the next grain, or after the last one the commit.
 
 use std::future::ready;
-use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -25,7 +24,6 @@ use crate::persistence::backend::GrainBackend;
 use crate::persistence::driver::Caller;
 use crate::persistence::driver::pipeline::Pipeline;
 use crate::request::atomic::hop::Hop;
-use crate::runtime::clock::milliseconds;
 use crate::runtime::environment::random_range;
 use crate::runtime::timer::deadline_in;
 use crate::telemetry::warn_throttled;
@@ -107,9 +105,9 @@ impl<'a> Next<'a> {
             call.writes.push(write);
         }
         call.hop = random_range(1..u32::MAX);
-        let remaining = milliseconds(self.deadline.saturating_duration_since(Instant::now()));
+        let remaining = self.deadline.saturating_duration_since(Instant::now());
         let limit = WaitLimit::new(call.attempt, remaining);
-        let deadline = self.deadline.max(deadline_in(Duration::from_millis(limit.hop_timeout())));
+        let deadline = self.deadline.max(deadline_in(limit.hop_timeout()));
 
         let next = &receiver.grain.clone();
         let is_caller_gone = &|| self.caller.is_gone();

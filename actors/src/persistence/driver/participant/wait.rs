@@ -14,7 +14,6 @@ use crate::call::atomic::Probe;
 use crate::persistence::backend::GrainBackend;
 use crate::persistence::driver::pipeline::Pipeline;
 use crate::request::atomic::hop::probe;
-use crate::runtime::clock::milliseconds;
 
 /// Neither a dropped call nor an outage wakes the task.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -33,19 +32,19 @@ impl Wait<'_> {
     /// Waits up to the current limit. This member's own writes show how slow the backend is.
     pub(super) async fn within_limit<T>(&mut self, answer: &mut BoxFuture<'_, T>) -> Option<T> {
         let writes = &self.backend.storage.monitor().writes;
-        while let Some(step) = self.limit.next_step(milliseconds(writes.peak_latency())) {
+        while let Some(step) = self.limit.next_step(writes.peak_latency()) {
             let began = Instant::now();
             let successes = writes.successes();
             tokio::select! {
                 biased;
                 answer = &mut *answer => return Some(answer),
-                () = self.sleep_unless_pointless(began + Duration::from_millis(step)) => {}
+                () = self.sleep_unless_pointless(began + step) => {}
             }
             if self.is_pointless() {
                 break;
             }
             let has_stalled = writes.has_in_flight() && writes.successes() == successes;
-            self.limit.waited(milliseconds(began.elapsed()).max(step), has_stalled);
+            self.limit.waited(began.elapsed().max(step), has_stalled);
         }
         None
     }
@@ -62,9 +61,9 @@ impl Wait<'_> {
             let stage = tokio::select! {
                 biased;
                 answer = &mut *answer => return Some(answer),
-                stage = Box::pin(probe(&self.backend.cluster, self.next, question, self.probe_timeout())) => stage,
+                stage = Box::pin(probe(&self.backend.cluster, self.next, question, self.limit.probe_timeout())) => stage,
             };
-            self.limit.waited(milliseconds(began.elapsed()), false);
+            self.limit.waited(began.elapsed(), false);
             if !self.limit.extend(stage) {
                 return None;
             }
@@ -74,18 +73,15 @@ impl Wait<'_> {
     /// Asks the next grain to abort the attempt, and waits briefly for its answer.
     pub(super) async fn cancel<T>(&self, answer: &mut BoxFuture<'_, T>) -> Option<T> {
         let cancellation = async {
-            probe(&self.backend.cluster, self.next, Probe { hop: self.hop, cancels: true }, self.probe_timeout()).await;
+            let question = Probe { hop: self.hop, cancels: true };
+            probe(&self.backend.cluster, self.next, question, self.limit.probe_timeout()).await;
             pending().await
         };
         tokio::select! {
             biased;
-            answer = timeout(self.probe_timeout(), answer) => answer.ok(),
+            answer = timeout(self.limit.probe_timeout(), answer) => answer.ok(),
             never = cancellation => never,
         }
-    }
-
-    fn probe_timeout(&self) -> Duration {
-        Duration::from_millis(self.limit.probe_timeout())
     }
 
     /// Whether nobody needs the answer, or the wait would delay changes in memory for the length of an outage.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use gristmill_core::topic::DeliveryStatus::NoLongerReachable;
 use gristmill_core::topic::log::{Delivery, Entry, Event, Report, Source, Step};
+use gristmill_core::wall_time;
 use gristmill_messages::{ActivationId, ClusterIdentity, Payload};
 use gristmill_storage::StorageError;
 use smol_str::SmolStr;
@@ -151,7 +152,7 @@ impl Dispatcher {
                     topic,
                     %grain,
                     error,
-                    backoff_ms = backoff,
+                    backoff_ms = wall_time::millis(backoff),
                     backlog,
                     "a message of a topic will be delivered again"
                 );

@@ -96,7 +96,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         rule: "A9",
         file: "core/src/transaction/atomic/wait.rs",
         text: "(self.waited < limit)",
-        replacement: "let limit = if $ON { u64::MAX } else { limit }; $0",
+        replacement: "let limit = if $ON { Duration::MAX } else { limit }; $0",
     },
     // A grain resends a message that may have arrived.
     Defect {

@@ -80,7 +80,7 @@ fn loser_of_a_recorded_result_needs_no_record() {
     journal.order.release();
     assert!(journal.order.may_return("winner"));
     journal.close("loser").unwrap();
-    assert_eq!(journal.take_timeouts(0), []);
+    assert_eq!(journal.take_timeouts(Duration::ZERO), []);
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn timeout_is_stored_before_the_next_step_begins() {
     let mut journal = Journal::default();
     reach(&mut journal, "a");
     journal.close("a").unwrap();
-    let timeout = journal.take_timeouts(500).remove(0);
+    let timeout = journal.take_timeouts(Duration::from_millis(500)).remove(0);
     assert_eq!(encoded(&timeout), b"\x0a\x01a\x10\xff\xff\xff\xff\x0f\x22\x03500"[..]);
 
     assert!(!reach(&mut journal, "b"));
@@ -103,7 +103,7 @@ fn timeout_overrides_a_result_and_is_recorded_once() {
     let step = journal.open("a", StepKind::Work).unwrap();
     assert_eq!(journal.replay(&step), Replay::TimedOut(Duration::from_millis(10_500)));
     journal.close("a").unwrap();
-    assert_eq!(journal.take_timeouts(500), []);
+    assert_eq!(journal.take_timeouts(Duration::from_millis(500)), []);
     assert_eq!(journal.expected.divergence(), None);
 }
 
