@@ -41,7 +41,7 @@ pub(crate) use self::activation::{
 pub use self::error::{ErrorCode, GrainError};
 pub(crate) use self::keyed::KeyedCall;
 use self::metadata::{MetadataKey, MetadataValue};
-pub(crate) use self::reserved::{ATOMIC, DELETE, KEYED, TICKET, WAKE};
+pub(crate) use self::reserved::{Purpose, Reserved, ReservedReply};
 pub(crate) use self::running::{CallMode, Deadline, EarlierCommits, Origin, RefusedKey, Running, is_same_activation};
 use self::trace::w3c;
 

@@ -46,10 +46,10 @@ pub(crate) use self::redirect::redirect_to_owners;
 use crate::call::metadata::{MetadataKey, MetadataValue, Values};
 use crate::call::outcome::Outcome;
 use crate::call::request_error::{RequestError, Undelivered};
-use crate::call::reserved::UNNAMED_REPLY;
 use crate::call::trace::w3c;
 use crate::call::{
-    CallMode, EarlierCommits, Envelope, ErrorCode, GrainError, NamedMessage, Origin, Reply, ReplyTo, Running,
+    CallMode, EarlierCommits, Envelope, ErrorCode, GrainError, NamedMessage, Origin, Reply, ReplyTo, ReservedReply,
+    Running,
 };
 use crate::node::context::ClusterContext;
 use crate::node::{Node, Pid};
@@ -369,7 +369,7 @@ impl GrainRef {
 
     /// Accepts a reply that was stored for a typed client, which has no name.
     fn check_unnamed(&self, reply: &Reply, expected: &str) -> Result<(), RequestError> {
-        if reply.message == UNNAMED_REPLY || reply.message.is_empty() && self.has_key() {
+        if reply.message == ReservedReply::Unnamed.name() || reply.message.is_empty() && self.has_key() {
             return Ok(());
         }
         Err(unexpected_reply(expected, &format_args!("it is {}", reply.message)))

@@ -19,10 +19,8 @@ use tokio::time::Instant;
 
 use crate::call::by_identity::Answer;
 use crate::call::metadata::Values;
-use crate::call::reserved::{
-    ATOMIC, JOB, KEYED, PERMITTED, PUBLISHED, RESERVED_PREFIX, START, TICK, TICKET, WAKE, WITH,
-};
-use crate::call::{GrainError, Origin, Reply};
+use crate::call::reserved::{Purpose, is_reserved_name};
+use crate::call::{GrainError, Origin, Reply, Reserved};
 
 /// A handle to a local activation. The activation notifies placement when it becomes active and when it ends.
 pub(crate) trait ActivationHandle: Debug + Send + Sync {
@@ -140,12 +138,12 @@ impl Envelope {
 
     /// Creates a placeholder that holds the position of durable calls in a mailbox.
     pub(crate) fn ticket() -> Self {
-        Self::new(SmolStr::new_static(TICKET), Payload::default())
+        Self::new(Reserved::Ticket.into(), Payload::default())
     }
 
     #[cfg(feature = "serde")]
     pub(crate) fn start() -> Self {
-        Self::new(SmolStr::new_static(START), Payload::default())
+        Self::new(Reserved::Start.into(), Payload::default())
     }
 
     /// Copies the message and its origin for another reply channel.
@@ -158,7 +156,7 @@ impl Envelope {
     pub(crate) fn unwrap_metadata(&mut self) {
         #[cold]
         fn unwrap(this: &mut Envelope) {
-            if this.message == WITH
+            if this.is(Reserved::WithMetadata)
                 && let Some(call) = Values::unwrap(&this.data)
             {
                 this.origin.metadata = call.metadata;
@@ -174,7 +172,7 @@ impl Envelope {
     /// The name and the data with which the message is forwarded to another member.
     pub(crate) fn wrapped(&self) -> (SmolStr, Payload) {
         if self.origin.metadata.needs_wrapping() {
-            (SmolStr::new_static(WITH), self.origin.metadata.wrap(&self.message, &self.data))
+            (Reserved::WithMetadata.into(), self.origin.metadata.wrap(&self.message, &self.data))
         } else {
             (self.message.clone(), self.data.clone())
         }
@@ -185,28 +183,43 @@ impl Envelope {
         self.reply.is_none()
     }
 
-    /// Whether this is a reserved message of the library.
+    /// Whether this is a message of the library, possibly of a newer version.
     #[inline]
     pub(crate) fn is_reserved(&self) -> bool {
-        self.message.as_bytes().first() == Some(&RESERVED_PREFIX)
+        is_reserved_name(&self.message)
     }
 
-    /// Whether it wraps the call of a method, which [`KeyedCall::decode`](super::KeyedCall::decode) finds.
+    #[inline]
+    pub(crate) fn reserved(&self) -> Option<Reserved> {
+        Reserved::of(&self.message)
+    }
+
+    #[inline]
+    pub(crate) fn is(&self, message: Reserved) -> bool {
+        self.message == message.name()
+    }
+
+    #[inline]
+    pub(crate) fn purpose(&self) -> Option<Purpose> {
+        self.reserved().map(Reserved::purpose)
+    }
+
+    /// See [`Purpose::Method`].
     #[inline]
     pub(crate) fn wraps_method(&self) -> bool {
-        self.message == KEYED || self.message == ATOMIC
+        self.purpose() == Some(Purpose::Method)
     }
 
     /// Whether someone other than a topic or the runner of a job waits for its answer.
     #[inline]
     pub(crate) fn is_direct_call(&self) -> bool {
-        self.origin.deadline.is_some() && !(self.is_reserved() && [PUBLISHED, JOB, WAKE].contains(&&*self.message))
+        self.origin.deadline.is_some() && !matches!(self.purpose(), Some(Purpose::Background | Purpose::Hint))
     }
 
     /// `None` unless it is a part of an atomic call.
     #[cfg(feature = "serde")]
     pub(crate) fn atomic_header(&self) -> Option<super::atomic::AtomicHeader> {
-        if self.message == ATOMIC { self.data.decode().ok() } else { None }
+        if self.is(Reserved::Atomic) { self.data.decode().ok() } else { None }
     }
 
     /// Whether it is a part of an atomic call that already holds other grains.
@@ -217,7 +230,7 @@ impl Envelope {
             #[prost(bytes = "bytes", repeated, tag = "13")]
             results: Vec<bytes::Bytes>,
         }
-        self.message == ATOMIC && self.data.decode().is_ok_and(|earlier: EarlierParts| !earlier.results.is_empty())
+        self.is(Reserved::Atomic) && self.data.decode().is_ok_and(|earlier: EarlierParts| !earlier.results.is_empty())
     }
 
     /// The timeout of a call from another node, unless that is known to come from a change, a job or the library.
@@ -230,15 +243,15 @@ impl Envelope {
         self.origin.deadline.filter(|_| is_external).map(|deadline| deadline.end - deadline.begin)
     }
 
-    /// Whether the message need not be redelivered, because the next activation finds its work anyway.
+    /// See [`Purpose::Hint`].
     pub(crate) fn is_hint(&self) -> bool {
-        self.is_reserved() && [TICKET, WAKE, START, PERMITTED].contains(&&*self.message)
+        self.purpose() == Some(Purpose::Hint)
     }
 
     /// Whether this is the placeholder of a typed timer.
     #[inline]
     pub(crate) fn is_tick(&self) -> bool {
-        self.is_reserved() && self.message == TICK
+        self.is_reserved() && self.is(Reserved::Tick)
     }
 
     /// The deadline, if the caller is on this node.
@@ -417,17 +430,18 @@ mod tests {
         let grain = ClusterIdentity::new("account", "1");
         let is_external = |call: Envelope| call.timeout_if_external(&grain).is_some();
         let plain = || call("add", Payload::default());
-        let keyed = |job_depth| call(KEYED, KeyedCall { job_depth, ..KeyedCall::default() }.encode());
+        let keyed = |job_depth| call(Reserved::Keyed.name(), KeyedCall { job_depth, ..KeyedCall::default() }.encode());
         let part = |position, job_depth| {
             let results = vec![bytes::Bytes::new(); position];
-            call(ATOMIC, Payload::encode(&AtomicCall { job_depth, results, ..AtomicCall::default() }))
+            call(Reserved::Atomic.name(), Payload::encode(&AtomicCall { job_depth, results, ..AtomicCall::default() }))
         };
         assert_eq!([plain(), keyed(0), part(0, 0)].map(is_external), [true; 3]);
 
         let one_way = Envelope::new("add".into(), Payload::default());
         let mut nested = plain();
         Arc::make_mut(nested.origin.context.get_or_insert_default()).callers.push(grain.clone());
-        let internal = [one_way, nested, keyed(1), part(1, 0), part(0, 1), call(JOB, Payload::default())];
+        let internal =
+            [one_way, nested, keyed(1), part(1, 0), part(0, 1), call(Reserved::Job.name(), Payload::default())];
         assert_eq!(internal.map(is_external), [false; 6]);
         assert_eq!(plain().timeout_if_external(&ClusterIdentity::new(TOPIC_KIND, "1")), None);
     }

@@ -18,9 +18,7 @@ use super::error::{ErrorCode, GrainError};
 use super::metadata::{Values, WithMetadata};
 pub(crate) use super::schema::atomic::{AtomicHeader, CopiedRefusal, Probe, ProbeReply};
 use super::storage_error::CONSTRAINT;
-
-/// The name of a reply that was stored under the idempotency key. It tells earlier grains to undo their parts.
-pub(crate) const STORED_REPLY: &str = "+stored";
+use crate::call::ReservedReply;
 
 /// The key of the detail that has the position of the part whose method has refused. Stored replies contain it, so it
 /// must not change.
@@ -157,7 +155,7 @@ impl AtomicCall {
 impl Visit {
     /// Makes the attempt a duplicate, whose key has this answer.
     pub(crate) fn found(&mut self, answer: Result<Reply, GrainError>) {
-        self.stored_answer = Some(answer.map(|reply| Reply { message: STORED_REPLY.into(), ..reply }));
+        self.stored_answer = Some(answer.map(|reply| Reply { message: ReservedReply::Stored.name().into(), ..reply }));
         self.call.set_mode(Mode::Duplicate);
     }
 }
@@ -211,12 +209,15 @@ pub(crate) fn too_large(bytes: usize, limit: usize) -> GrainError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::call::reserved::PROBE;
-    use crate::call::{ATOMIC, KeyedCall};
+    use crate::call::KeyedCall;
+    use crate::call::Reserved;
 
     #[test]
     fn names_never_change() {
-        assert_eq!([ATOMIC, PROBE, STORED_REPLY, REFUSED_PART], ["+atomic", "+probe", "+stored", "gristmill:part"]);
+        assert_eq!(
+            [Reserved::Atomic.name(), Reserved::Probe.name(), ReservedReply::Stored.name(), REFUSED_PART],
+            ["+atomic", "+probe", "+stored", "gristmill:part"]
+        );
     }
 
     #[test]

@@ -9,7 +9,7 @@ use gristmill_transport::Outcome;
 use prost::Message;
 use smol_str::SmolStr;
 
-use super::reserved::{LOCATED, UNRESOLVED};
+use super::ReservedReply;
 
 /// A longer call or reply is not wrapped. Its frame could exceed the limit, or be overtaken.
 pub(crate) const MAX_WRAPPED_BYTES: usize = 16 * 1_024;
@@ -50,12 +50,12 @@ impl Answer {
             Self::Call(Outcome::Response { message, data }, Some(activation)) if data.len() <= MAX_WRAPPED_BYTES => {
                 let reply =
                     LocatedReply { activation: activation.get(), message: message.into(), data: (&data).into() };
-                response(LOCATED, Payload::encode(&reply))
+                response(ReservedReply::Located.name(), Payload::encode(&reply))
             }
             Self::Call(outcome, _) => outcome,
             Self::Unresolved(unresolved) => {
                 let failure = wire::to_response(&Err(unresolved), &Address::from(""), TopologyHash::default());
-                response(UNRESOLVED, Payload::encode(&failure))
+                response(ReservedReply::Unresolved.name(), Payload::encode(&failure))
             }
         }
     }
@@ -74,8 +74,10 @@ impl Answer {
 impl From<Outcome> for Answer {
     fn from(outcome: Outcome) -> Self {
         let answer = match &outcome {
-            Outcome::Response { message, data } if message == LOCATED => Self::located(data),
-            Outcome::Response { message, data } if message == UNRESOLVED => Self::unresolved(data),
+            Outcome::Response { message, data } if message == ReservedReply::Located.name() => Self::located(data),
+            Outcome::Response { message, data } if message == ReservedReply::Unresolved.name() => {
+                Self::unresolved(data)
+            }
             _ => return Self::Call(outcome, None),
         };
         answer.unwrap_or_else(|| Self::Call(Outcome::unknown("the owner's answer is malformed"), None))
@@ -85,7 +87,8 @@ impl From<Outcome> for Answer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::call::reserved::{BY_IDENTITY, IS_ACTIVE};
+    use crate::call::Reserved;
+    use crate::call::ReservedReply;
 
     fn response(name: &str, data: &'static [u8]) -> Outcome {
         Outcome::Response { message: name.into(), data: data.into() }
@@ -93,7 +96,10 @@ mod tests {
 
     #[test]
     fn messages_keep_their_bytes() {
-        assert_eq!([BY_IDENTITY, IS_ACTIVE, UNRESOLVED], ["+identity", "+active", "+unresolved"]);
+        assert_eq!(
+            [Reserved::ByIdentity.name(), Reserved::IsActive.name(), ReservedReply::Unresolved.name()],
+            ["+identity", "+active", "+unresolved"]
+        );
         let call =
             CallByIdentity { grain: Some(ClusterIdentity::new("k", "a")), message: "m".into(), data: "d".into() };
         assert_eq!(call.encode_to_vec(), b"\x0a\x06\x0a\x01a\x12\x01k\x12\x01m\x1a\x01d");
@@ -105,7 +111,7 @@ mod tests {
 
     #[test]
     fn malformed_answer_is_an_unknown_outcome() {
-        for name in [LOCATED, UNRESOLVED] {
+        for name in [ReservedReply::Located.name(), ReservedReply::Unresolved.name()] {
             let answer = Answer::from(response(name, b"\xff"));
             assert!(matches!(answer, Answer::Call(Outcome::UnknownOutcome { .. }, None)), "{answer:?}");
         }

@@ -1,70 +1,13 @@
 //! The kinds and messages that the library reserves for itself.
 //!
-//! Some reserved kinds have no grains: a member hosts them to advertise a capability. The names of reserved messages
-//! begin with `+`, unlike those of methods and protobuf messages, so that a member of an older version rejects them.
+//! Some reserved kinds have no grains: a member hosts them to advertise a capability.
 
-/// A [`KeyedCall`](super::KeyedCall).
-pub(crate) const KEYED: &str = "+once";
-/// A call with [metadata](crate::calls::MetadataKey). It may contain a [`KEYED`], and is unwrapped when it arrives.
-pub(crate) const WITH: &str = "+with";
-/// A part of an atomic call. Its first fields are those of a [`KeyedCall`](super::KeyedCall).
-pub(crate) const ATOMIC: &str = "+atomic";
-/// Asks how far such a part is, or cancels it. It bypasses the mailbox.
-pub(crate) const PROBE: &str = "+probe";
-/// Pulls a batch of a stream, or renews the stream.
-pub(crate) const PULL: &str = "+pull";
-/// Ends a stream.
-pub(crate) const CLOSE: &str = "+close";
-/// Tells a member that the sender still reads its streams. It is addressed to no activation.
-pub(crate) const HEARTBEAT: &str = "+heartbeat";
-/// Checks a link. The receiver rejects it.
-pub(crate) const PING: &str = "+ping";
-/// A call that passes through a third member.
-pub(crate) const RELAY: &str = "+relay";
-/// A call that is addressed [by identity](super::by_identity), and the names of two of its replies.
-pub(crate) const BY_IDENTITY: &str = "+identity";
-pub(crate) const LOCATED: &str = "+located";
-pub(crate) const UNRESOLVED: &str = "+unresolved";
-/// Asks whether a grain that was called by identity is active yet. It activates nothing.
-pub(crate) const IS_ACTIVE: &str = "+active";
+mod messages;
+
+pub(crate) use self::messages::{Purpose, Reserved, ReservedReply, is_reserved_name};
+
 /// The `request_id` of a lookup for background work. Any other lookup has none.
 pub(crate) const BACKGROUND_LOOKUP: &str = "+background";
-/// Gives a turn to a typed timer. It never leaves the node.
-pub(crate) const TICK: &str = "+tick";
-/// The name of the reply that opens a stream.
-pub(crate) const STREAM: &str = "+stream";
-/// A message of a job to its grain, or the wake-up of the grain's jobs.
-pub(crate) const JOB: &str = gristmill_core::transaction::job::JOB;
-/// The scheduled call that stores a recurring call.
-pub(crate) const SERIES: &str = gristmill_core::transaction::series::SERIES;
-/// A message of a stored topic.
-pub(crate) const PUBLISHED: &str = "+published";
-/// Gives a turn to background work that has waited for its permit. It never leaves the node.
-pub(crate) const PERMITTED: &str = "+permitted";
-/// The names of the replies to [`PUBLISHED`] whose handler has not run.
-pub(crate) const PASSED: &str = "+passed";
-pub(crate) const EARLY: &str = "+early";
-pub(crate) const DEFER: &str = "+defer";
-pub(crate) const UNSUBSCRIBED: &str = "+unsubscribed";
-/// The durable call by which a subscriber retries a message of a topic.
-pub(crate) const DEFERRED: &str = gristmill_core::transaction::subscription::DEFERRED;
-/// Prompts the grain to scan for durable calls.
-pub(crate) const WAKE: &str = "+wake";
-/// Gives a turn to durable calls that have already been read.
-pub(crate) const TICKET: &str = "+next";
-/// Runs a postponed `on_activate` for a read, or for a singleton that its owner does not declare.
-pub(crate) const START: &str = "+start";
-/// Deletes the grain.
-pub(crate) const DELETE: &str = "+delete";
-/// Retries or discards calls that the grain has scheduled, for an operator.
-pub(crate) const CHANGE: &str = "+change";
-/// Waits for earlier one-way messages to be forwarded. Also names the marker of a flush in a backlog or a mailbox.
-pub(crate) const FLUSH: &str = "+flush";
-
-/// The reply of a method that was called by its message, if the type of that reply has no name on the host.
-pub(crate) const UNNAMED_REPLY: &str = "+unnamed";
-
-pub(super) const RESERVED_PREFIX: u8 = b'+';
 
 /// The kind of the grains that implement topics.
 pub(crate) const TOPIC_KIND: &str = "topic";
@@ -99,7 +42,7 @@ pub(crate) const MOVES: &str = gristmill_core::placement::moves::MARKER;
 /// The same kind also advertises that its host relays calls, and reports its broken links.
 pub(crate) const RELAYS: &str = MOVES;
 
-/// The same kind also advertises that its host accepts [`BY_IDENTITY`].
+/// The same kind also advertises that its host accepts [`Reserved::ByIdentity`].
 pub(crate) const CALLS_BY_IDENTITY: &str = MOVES;
 
 /// The markers that every host advertises, as far as it has room for them.

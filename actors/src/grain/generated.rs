@@ -17,9 +17,8 @@ use prost::Message;
 use smol_str::SmolStr;
 
 use crate::call::request_error::RequestError;
-use crate::call::reserved::STREAM;
 use crate::call::trace::w3c;
-use crate::call::{Call, GrainError, Reply};
+use crate::call::{Call, GrainError, Reply, ReservedReply};
 use crate::grain::GrainContext;
 use crate::grain::durable::outgoing::{GrainCall, try_capture};
 use crate::grain::durable::turn::Turn;
@@ -166,7 +165,7 @@ pub async fn call<M: GrainMessage, R: GrainMessage>(
     let keyed = grain.canonical(method, || encode_canonical(message));
     let reply = grain.call_method(keyed.as_deref().unwrap_or(&typed), idempotent).await?;
 
-    if reply.message == STREAM {
+    if reply.message == ReservedReply::Stream.name() {
         return Err(unexpected_result(method, &"it returns a stream"));
     }
     reply.data.decode().map_err(|error| unexpected_result(method, &error))

@@ -25,10 +25,9 @@ use tracing::span::EnteredSpan;
 use self::activity::Activity;
 use crate::call::outcome::Outcome;
 use crate::call::request_error::RequestError;
-use crate::call::reserved::FLUSH;
 use crate::call::trace::CallSpan;
 use crate::call::{
-    ActivationHandle, ActivationStatus, Call, Ended, Envelope, ErrorCode, GrainError, Refused, Reply, ReplyTo,
+    ActivationHandle, ActivationStatus, Call, Ended, Envelope, ErrorCode, GrainError, Refused, Reply, ReplyTo, Reserved,
 };
 use crate::grain::GrainContext;
 use crate::grain::deactivation::SharedEnding;
@@ -362,7 +361,7 @@ impl ActivationHandle for HostedHandle {
     }
 
     fn deliver_late(&self, envelope: Envelope) -> Result<(), Refused> {
-        if envelope.message == FLUSH && envelope.reply.is_local() {
+        if envelope.is(Reserved::Flush) && envelope.reply.is_local() {
             spawn_boxed(hold_marker(envelope, Arc::clone(&self.mailbox), Arc::clone(&self.activity)));
             return Ok(());
         }

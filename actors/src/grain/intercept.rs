@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::call::metadata::{MetadataKey, MetadataValue, Values};
 use crate::call::outcome::Outcome;
-use crate::call::{ActivationHandle, ActivationStatus, DELETE, Envelope, ErrorCode, GrainError, KeyedCall, Refused};
+use crate::call::{ActivationHandle, ActivationStatus, Envelope, ErrorCode, GrainError, KeyedCall, Refused, Reserved};
 use crate::grain::message_types::MessageTypes;
 use crate::node::context::ClusterContext;
 use crate::runtime::tasks::panic_message;
@@ -74,7 +74,7 @@ impl Intercepted {
 
         // The grain rejects a malformed call.
         let keyed = envelope.wraps_method().then(|| KeyedCall::decode(&envelope.data).unwrap_or_default());
-        let is_internal = envelope.is_reserved() && keyed.is_none() && envelope.message != DELETE;
+        let is_internal = envelope.is_reserved() && keyed.is_none() && !envelope.is(Reserved::Delete);
         let name = keyed.as_ref().map_or(&*envelope.message, |call| call.method);
         let by_type = self.message_types.find(name);
         // An untyped topic marks its messages as the grain's own, which must not let any publisher call a method.

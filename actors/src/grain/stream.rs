@@ -18,8 +18,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Sleep, sleep_until};
 
 use crate::call::outcome::Outcome;
-use crate::call::reserved::{CLOSE, PULL, STREAM};
-use crate::call::{Envelope, ErrorCode, GrainError, Origin, Reply, ReplyTo, Running};
+use crate::call::{Envelope, ErrorCode, GrainError, Origin, Reply, ReplyTo, Reserved, ReservedReply, Running};
 use crate::grain::GrainContext;
 use crate::node::Node;
 use crate::request::stream::LARGE_BATCH_BYTES;
@@ -316,7 +315,7 @@ impl Opening {
         });
         let wants_heartbeats = lock(&self.inbox).first_pull.is_some();
         let opened = Pull::new(self.id, 0, wants_heartbeats.then(|| context.cluster.original_node().me.id));
-        Reply { message: SmolStr::new_static(STREAM), data: Payload::encode(&opened) }
+        Reply { message: ReservedReply::Stream.into(), data: Payload::encode(&opened) }
     }
 }
 
@@ -335,7 +334,7 @@ impl GrainContext {
     /// Passes a pull or a close to its stream. Returns `false` for any other message.
     #[cold]
     pub(super) fn serve_stream(&self, envelope: &mut Envelope) -> bool {
-        if ![PULL, CLOSE].contains(&&*envelope.message) {
+        if !matches!(envelope.reserved(), Some(Reserved::Pull | Reserved::Close)) {
             return false;
         }
         let pull: Pull = envelope.data.decode().unwrap_or_default();
@@ -353,7 +352,7 @@ impl GrainContext {
         let mut inbox = lock(&inbox);
         if number == 0 {
             inbox.is_renewed = true;
-            inbox.is_closed |= envelope.message == CLOSE;
+            inbox.is_closed |= envelope.is(Reserved::Close);
             caller.answer(Reply::empty());
         } else if inbox.pull.as_ref().is_none_or(|waiting| waiting.number <= number) {
             inbox.pull = Some(WaitingPull { number, caller });

@@ -17,7 +17,6 @@ use gristmill_core::Timestamp;
 use gristmill_core::timer::{LagDetector, Schedule, Step};
 use gristmill_messages::ClusterIdentity;
 use prost::Message;
-use smol_str::SmolStr;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
@@ -25,8 +24,7 @@ use tokio::time::timeout_at;
 use super::GrainContext;
 use super::own_call::{OwnCall, OwnMailbox};
 use crate::call::metadata::Values;
-use crate::call::reserved::TICK;
-use crate::call::{Envelope, json};
+use crate::call::{Envelope, Reserved, json};
 use crate::node::Clock;
 use crate::runtime::hash::HashMap;
 use crate::runtime::sync::lock;
@@ -261,7 +259,7 @@ impl TimerTask {
                 Step::Wait => self.changed.notified().await,
                 Step::End => return,
                 Step::Tick => {
-                    let placeholder = Envelope::new(SmolStr::new_static(TICK), self.key.clone().into());
+                    let placeholder = Envelope::new(Reserved::Tick.into(), self.key.clone().into());
                     let Some(result) = self.mailbox.call(placeholder).await else { return };
                     if let Err(error) = result {
                         node.telemetry.own_call_failed(ErrorSource::Timer, &self.identity, self.method, &error);

@@ -8,8 +8,7 @@ use prost::Message as _;
 use super::Driver;
 use super::answers::stored_refusals;
 use crate::call::request_error::RequestError;
-use crate::call::reserved::CHANGE;
-use crate::call::{ErrorCode, GrainError, Reply};
+use crate::call::{ErrorCode, GrainError, Reply, Reserved};
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
 use crate::runtime::clock::wall_clock;
@@ -30,7 +29,12 @@ pub(super) async fn change(cluster: &ClusterContext, command: &Command, count: &
     }
 
     // A busy grain changes its version too often, and one without a record has none. Its turns have to wait instead.
-    let error = match cluster.grain(&grain).own().request_encoded(CHANGE, command.encode_to_vec().into()).await {
+    let error = match cluster
+        .grain(&grain)
+        .own()
+        .request_encoded(Reserved::Change.name(), command.encode_to_vec().into())
+        .await
+    {
         Ok(reply) => {
             *count += reply.data.decode::<u64>().map_err(|error| StorageError::Failed(error.to_string()))?;
             return Ok(());

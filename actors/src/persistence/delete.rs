@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use super::{Caller, Driver};
 use crate::call::request_error::{RequestError, Undelivered};
 use crate::call::storage_error::read_error;
-use crate::call::{DELETE, Reply, ReplyTo, Unanswered};
+use crate::call::{Reply, ReplyTo, Reserved, Unanswered};
 use crate::node::store::Store;
 use crate::request::GrainRef;
 use crate::runtime::boxed::BoxFuture;
@@ -33,10 +33,11 @@ impl GrainRef {
     #[inline(never)]
     fn delete_boxed(&self) -> BoxFuture<'_, Result<(), RequestError>> {
         Box::pin(async move {
-            let error = match self.without_key().idempotent().request_encoded(DELETE, Bytes::new()).await {
-                Ok(_) => return Ok(()),
-                Err(error) => error,
-            };
+            let error =
+                match self.without_key().idempotent().request_encoded(Reserved::Delete.name(), Bytes::new()).await {
+                    Ok(_) => return Ok(()),
+                    Err(error) => error,
+                };
             let Some(storage) = self.cluster().storage() else { return Err(error) };
             match &error {
                 RequestError::UnknownKind { .. } => self.delete_from(storage).await,

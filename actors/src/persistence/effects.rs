@@ -5,7 +5,7 @@ use gristmill_core::wall_time;
 use gristmill_messages::{ClusterIdentity, logging};
 use prost::Message as _;
 
-use crate::call::WAKE;
+use crate::call::Reserved;
 use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::request::GrainRef;
@@ -13,7 +13,9 @@ use crate::telemetry::warn_throttled;
 
 /// Prompts a grain to check for durable calls. If this fails, the sweeper wakes the grain again.
 pub(crate) async fn wake(cluster: ClusterContext, grain: ClusterIdentity, due: &Due) {
-    drop(GrainRef::for_one_call(cluster, grain).notify_encoded(WAKE, due.encode_to_vec().into()).await);
+    drop(
+        GrainRef::for_one_call(cluster, grain).notify_encoded(Reserved::Wake.name(), due.encode_to_vec().into()).await,
+    );
 }
 
 /// Logs and counts the outcome of a durable call.

@@ -11,7 +11,7 @@ use gristmill_core::transaction::{Due, DueCall, OriginalHashes, StoredAnswer, St
 use gristmill_messages::ClusterIdentity;
 use prost::Message;
 
-use crate::call::{KEYED, KeyedCall, WAKE};
+use crate::call::{KeyedCall, Reserved};
 use crate::grain::generated;
 use crate::{
     Call, Cluster, ClusterActor, ClusterConfig, ClusterContext, Commit, ErrorCode, Grain, GrainContext, GrainError,
@@ -145,7 +145,7 @@ fn stored_call_hash_never_changes() {
 fn keyed_call_encoding_never_changes() {
     let call = KeyedCall { key: "order-17", method: "pay", message: MESSAGE, ..KeyedCall::default() };
     assert_eq!(*call.encode(), *b"\x0a\x08order-17\x12\x03pay\x1a\x02\x08\x1e");
-    assert_eq!(KEYED, "+once");
+    assert_eq!(Reserved::Keyed.name(), "+once");
 
     let original_hashes = Some(OriginalHashes { text: 1, hidden: 2 });
     let call = KeyedCall { original: Some(b"{}"), original_hashes, ..KeyedCall::default() };
@@ -159,7 +159,7 @@ fn wake_encoding_never_changes() {
     assert_encoding(&Due::default(), &[]);
     let carried = Due { number: 300, call: MESSAGE.into(), ..Due::default() };
     assert_encoding(&carried, &[b"\x10\xac\x02", b"\x1a\x02\x08\x1e"]);
-    assert_eq!(WAKE, "+wake");
+    assert_eq!(Reserved::Wake.name(), "+wake");
 }
 
 /// Answers `pay` with the id of its turn, and rejects every other call.

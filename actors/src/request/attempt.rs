@@ -19,9 +19,8 @@ use super::message::{Expect, Outgoing};
 use super::redeliver::serve_backlog;
 use crate::call::awaited::GrainMethod;
 use crate::call::metadata::Values;
-use crate::call::reserved::WITH;
 use crate::call::{
-    ActivationHandle, Answered, Deadline, Envelope, GrainError, KEYED, Origin, Reply, ReplyTo, Unanswered,
+    ActivationHandle, Answered, Deadline, Envelope, GrainError, Origin, Reply, ReplyTo, Reserved, Unanswered,
 };
 use crate::node::{CachedPid, Dispatched, Node, Pid};
 
@@ -154,8 +153,8 @@ impl Attempts<'_> {
     pub(super) fn name(&self) -> SmolStr {
         match (self.metadata.is_none(), &self.grain.key) {
             (true, None) => self.message.owned_name(),
-            (true, Some(_)) => SmolStr::new_static(KEYED),
-            (false, _) => SmolStr::new_static(WITH),
+            (true, Some(_)) => Reserved::Keyed.into(),
+            (false, _) => Reserved::WithMetadata.into(),
         }
     }
 
@@ -168,7 +167,7 @@ impl Attempts<'_> {
             return self.metadata.wrap(self.message.name(), &self.message.encode());
         };
         let data = self.message.encode_keyed(&scoped_key(&self.grain.metadata.idempotency_scope(), key));
-        if self.metadata.is_none() { data } else { self.metadata.wrap(KEYED, &data) }
+        if self.metadata.is_none() { data } else { self.metadata.wrap(Reserved::Keyed.name(), &data) }
     }
 }
 

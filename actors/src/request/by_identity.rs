@@ -17,14 +17,14 @@ use gristmill_core::request::{Failure, NotDeliveredReason};
 use gristmill_messages::remote::not_delivered::Reason;
 use gristmill_messages::{ActivationId, Payload};
 use gristmill_transport::{CallError, Connection, Lane, Outcome, PendingCall, Request};
-use smol_str::SmolStr;
 use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep};
 
 use super::GrainRef;
 use super::error::AttemptError;
+use crate::call::Reserved;
 use crate::call::by_identity::{Answer, CallByIdentity, MAX_WRAPPED_BYTES};
-use crate::call::reserved::{BY_IDENTITY, CALLS_BY_IDENTITY, IS_ACTIVE};
+use crate::call::reserved::CALLS_BY_IDENTITY;
 use crate::node::peers::{Endpoint, NO_ACTIVATION};
 use crate::node::{Dispatched, Node, Pid, QueueKey, Unsent, not_delivered};
 
@@ -106,7 +106,7 @@ fn route(node: &Node, grain: &GrainRef) -> Option<(Arc<Endpoint>, Arc<Connection
 fn wrap(grain: &GrainRef, Unsent { name, data, context, .. }: &Unsent) -> Request {
     let identity = (*grain.identity).clone();
     let call = CallByIdentity { grain: Some(identity), message: name.as_str().into(), data: data.into() };
-    let message = SmolStr::new_static(BY_IDENTITY);
+    let message = Reserved::ByIdentity.into();
     Request { target: NO_ACTIVATION, message, data: Payload::encode(&call), context: context.clone() }
 }
 
@@ -116,7 +116,7 @@ async fn await_activation(grain: &GrainRef, connection: &Connection, deadline: I
     let data = Payload::encode(&*grain.identity);
     let mut interval = MIN_POLL_INTERVAL;
     loop {
-        let message = SmolStr::new_static(IS_ACTIVE);
+        let message = Reserved::IsActive.into();
         let request = Request { target: NO_ACTIVATION, message, data: data.clone(), context: None };
         if let Ok(Answer::Call(_, Some(activation))) = connection.call(request, deadline).await.map(Answer::from) {
             return activation;

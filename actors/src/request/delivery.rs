@@ -22,8 +22,7 @@ use super::send_queue::QueueReason;
 use super::{GrainRef, RequestError};
 use crate::call::awaited;
 use crate::call::metadata::{MAX_METADATA_BYTES, Values};
-use crate::call::reserved::{JOB, PROBE};
-use crate::call::{ATOMIC, Answered, CallMode, EarlierCommits, GrainError, RefusedKey, Reply, Running};
+use crate::call::{Answered, CallMode, EarlierCommits, GrainError, RefusedKey, Reply, Reserved, Running};
 use crate::node::{Dispatched, Entered, InternalCaller, Node};
 use crate::runtime::timer::deadline_after;
 
@@ -92,7 +91,9 @@ impl GrainRef {
 
         let trace = observed.span.as_ref().map_or(&*self.trace, |span| &span.context);
         // `Plan::call` has registered an atomic call as in flight, so a shutdown lets its later attempts pass.
-        let state = if in_flight.is_none() && ![ATOMIC, PROBE].contains(&message.name()) {
+        let state = if in_flight.is_none()
+            && !matches!(Reserved::of(message.name()), Some(Reserved::Atomic | Reserved::Probe))
+        {
             CallProgress::failed(RequestError::NotRunning)
         } else if node.cpu.sheds(|| attempts.is_external_call().then_some(timeout)) {
             CallProgress::boxed(shed())
@@ -233,7 +234,7 @@ impl GrainRef {
         own.check(method)?;
         let mut metadata = own.inheriting(&Running::metadata());
         // The messages of a runner name their job themselves.
-        if method != JOB
+        if method != Reserved::Job.name()
             && let Some(job) = Running::job_of(self.cluster.id(), &self.identity)
         {
             metadata.set_calling_job(job);

@@ -26,14 +26,12 @@ use gristmill_core::request::NotDeliveredReason;
 use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, Payload};
 use gristmill_transport::{IncomingRequest, Lane, Request};
 use prost::Message;
-use smol_str::SmolStr;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::GrainRef;
 use super::redeliver::serve_backlog;
-use crate::call::reserved::FLUSH;
-use crate::call::{Answered, Envelope, ReplyTo};
+use crate::call::{Answered, Envelope, ReplyTo, Reserved};
 use crate::node::peers::NO_ACTIVATION;
 use crate::node::{Node, Pid, not_delivered};
 use crate::runtime::tasks::spawn_boxed_on;
@@ -96,7 +94,7 @@ pub(crate) async fn flush_connections(node: &Node) {
 pub(crate) fn reject_or_flush(node: &Arc<Node>, request: IncomingRequest) {
     let IncomingRequest { target, message, data, timeout, responder, .. } = request;
     let reject = || responder.respond(not_delivered(NotDeliveredReason::NoSuchActivation, ""));
-    let flush = (target == NO_ACTIVATION && message == FLUSH).then(|| data.decode::<Flush>());
+    let flush = (target == NO_ACTIVATION && message == Reserved::Flush.name()).then(|| data.decode::<Flush>());
     let (Some(Ok(Flush { grain: Some(grain), hops, activation })), Some(timeout)) = (flush, timeout) else {
         reject();
         return;
@@ -153,7 +151,7 @@ async fn await_mailbox(node: &Node, activation: ActivationId) {
 /// A call that is rejected or dropped when it reaches the front of its queue.
 fn marker() -> (Envelope, oneshot::Receiver<Answered>) {
     let (caller, reached) = oneshot::channel();
-    let mut envelope = Envelope::new(SmolStr::new_static(FLUSH), Payload::default());
+    let mut envelope = Envelope::new(Reserved::Flush.into(), Payload::default());
     envelope.reply = ReplyTo::local(caller);
     (envelope, reached)
 }
@@ -163,7 +161,7 @@ async fn send(node: &Node, member: MemberId, flush: &Flush, deadline: Instant) {
     if let Some(connection) = node.peers.known(member).and_then(|endpoint| endpoint.connected(Lane::Data)) {
         let request = Request {
             target: NO_ACTIVATION,
-            message: SmolStr::new_static(FLUSH),
+            message: Reserved::Flush.into(),
             data: Payload::encode(flush),
             context: None,
         };
@@ -178,7 +176,10 @@ mod tests {
     #[test]
     fn flush_keeps_its_bytes() {
         let flush = Flush { grain: Some(ClusterIdentity::new("k", "a")), hops: 3, activation: 0 };
-        assert_eq!((FLUSH, &*flush.encode_to_vec()), ("+flush", &b"\x0a\x06\x0a\x01a\x12\x01k\x10\x03"[..]));
+        assert_eq!(
+            (Reserved::Flush.name(), &*flush.encode_to_vec()),
+            ("+flush", &b"\x0a\x06\x0a\x01a\x12\x01k\x10\x03"[..])
+        );
         assert_eq!(Flush { activation: 7, ..Flush::default() }.encode_to_vec(), b"\x18\x07");
     }
 }

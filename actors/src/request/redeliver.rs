@@ -13,8 +13,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::error::{AttemptError, unreachable_failure};
 use super::message::Expect;
 use super::{GrainRef, RequestError};
-use crate::call::Envelope;
-use crate::call::reserved::FLUSH;
+use crate::call::{Envelope, Reserved};
 use crate::node::context::ClusterContext;
 use crate::node::{BacklogEntry, Node, Pid};
 use crate::runtime::environment::random;
@@ -100,7 +99,7 @@ impl Redelivery {
         // The previous activation may have ended meanwhile and returned older messages.
         self.take();
         while let Some((since, message)) = self.messages.pop_front() {
-            if message.message == FLUSH {
+            if message.is(Reserved::Flush) {
                 // Dropping the marker wakes the flush.
                 continue;
             }

@@ -12,8 +12,8 @@ use super::error::{AttemptError, is_full_mailbox};
 use super::message::Expect;
 use super::send_queue::{QueueReason, Ticket};
 use super::{GrainRef, RequestError, Undelivered};
-use crate::call::reserved::{LIVE_TOPIC_PREFIX, TOPIC_KIND, is_reserved};
-use crate::call::{ErrorCode, KEYED, Reply, Running};
+use crate::call::reserved::{LIVE_TOPIC_PREFIX, TOPIC_KIND, is_reserved, is_reserved_name};
+use crate::call::{ErrorCode, Reply, Reserved, Running};
 use crate::node::{Dequeued, Dispatched, Node, Pid, PlacementMessage, Retries, TimedOutCall};
 use crate::runtime::environment::random;
 
@@ -200,7 +200,7 @@ impl Attempts<'_> {
     }
 
     pub(super) fn is_internal(&self) -> bool {
-        is_reserved(&self.grain.identity.kind) || self.message.name().starts_with('+')
+        is_reserved(&self.grain.identity.kind) || is_reserved_name(self.message.name())
     }
 
     /// Replaces an error which says that the call has not run, if an earlier attempt may have.
@@ -224,9 +224,11 @@ impl Attempts<'_> {
                 Failure::UnknownOutcome(error.message).into()
             }
             _ if error.is_ambiguous_message() => AttemptError::Final(RequestError::Rejected(error)),
-            // Any other `Unimplemented` error comes from a method that has run.
+            // A member without keys names the message that it does not know. Any other `Unimplemented` error comes from
+            // a method that has run.
             ErrorCode::Unimplemented
-                if self.grain.key.is_some() && (error.is_unknown_call() || error.message.contains(KEYED)) =>
+                if self.grain.key.is_some()
+                    && (error.is_unknown_call() || error.message.contains(Reserved::Keyed.name())) =>
             {
                 Failure::NotDelivered(NotDeliveredReason::TryAgain, error.message).into()
             }

@@ -15,9 +15,8 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::Cell;
-use crate::call::reserved::ATOMIC;
 use crate::call::storage_error::outage;
-use crate::call::{Envelope, KeyedCall, ReplyTo, SHED};
+use crate::call::{Envelope, KeyedCall, ReplyTo, Reserved, SHED};
 use crate::node::{AdmissionPermit, BackgroundTarget, Work};
 use crate::persistence::Driver;
 use crate::runtime::sync::lock;
@@ -198,10 +197,10 @@ impl Cell {
     fn try_let_part_pass(&self, message: &Envelope) -> bool {
         let has_time = message.origin.deadline.is_some_and(|it| it.begin.elapsed() < (it.end - it.begin) / 2);
         let find = |queue: &VecDeque<Envelope>| {
-            queue.iter().take_while(|it| it.message == ATOMIC).position(Envelope::is_later_part)
+            queue.iter().take_while(|it| it.is(Reserved::Atomic)).position(Envelope::is_later_part)
         };
         let is_next = || lock(&self.work).as_ref().is_some_and(|work| find(&work.queue).is_some());
-        if message.message != ATOMIC || !has_time || !is_next() {
+        if !message.is(Reserved::Atomic) || !has_time || !is_next() {
             return false;
         }
         self.requeue_first(message);

@@ -10,8 +10,7 @@ use smol_str::SmolStr;
 
 use super::Cell;
 use super::transactions::InternalStep;
-use crate::call::reserved::{JOB, PERMITTED, PUBLISHED};
-use crate::call::{Call, Envelope, GrainError, ReplyTo, TICKET};
+use crate::call::{Call, Envelope, GrainError, Purpose, ReplyTo, Reserved};
 use crate::node::Work;
 use crate::persistence::{Driver, Needs, TurnPermit};
 use crate::runtime::clock::wall_clock;
@@ -29,10 +28,10 @@ impl Cell {
         message: &Envelope,
         granted: Option<TurnPermit>,
     ) -> Result<InternalStep, GrainError> {
-        let published = (message.message == PUBLISHED).then(|| Call::new(message).decode_unnamed()).transpose()?;
+        let published = (message.is(Reserved::Published)).then(|| Call::new(message).decode_unnamed()).transpose()?;
         let needs = match &published {
             Some(published) => self.needs_of_published(driver, published),
-            None if message.message == TICKET => driver.needs_of_ticket(self.settings.max_concurrent_durable_calls),
+            None if message.is(Reserved::Ticket) => driver.needs_of_ticket(self.settings.max_concurrent_durable_calls),
             None => self.needs_of_job(),
         };
         if !driver.try_admit(message, &needs, granted) {
@@ -44,12 +43,12 @@ impl Cell {
         }
         match published {
             Some(published) => Box::pin(self.handle_published(driver, message, published)).await,
-            None if message.message == TICKET => Ok(self.handle_ticket(driver).await),
+            None if message.is(Reserved::Ticket) => Ok(self.handle_ticket(driver).await),
             None => Ok(InternalStep::Call(Box::new(message.copy_for(ReplyTo::default())), Source::Direct)),
         }
     }
 
-    /// Handles a [`PERMITTED`]: begins the first message that has waited, and puts the others behind it.
+    /// Handles a [`Reserved::Permitted`]: begins the first message that has waited, and puts the others behind it.
     pub(super) async fn resume_background(&self, driver: &Arc<Driver>) -> Result<InternalStep, GrainError> {
         let Some((mut messages, permit)) = driver.take_permitted() else { return Ok(InternalStep::Done) };
         let Some(mut first) = messages.pop_front() else { return Ok(InternalStep::Done) };
@@ -108,7 +107,7 @@ impl Cell {
         if !self.may_begin_turn() {
             return false;
         }
-        if self.is_closed() && message.message == PUBLISHED {
+        if self.is_closed() && message.is(Reserved::Published) {
             // Callers wait for the next activation, which can take over the messages.
             let caller = work.take_caller().reply;
             drop(inner);
@@ -128,5 +127,5 @@ impl Cell {
 }
 
 fn is_backlog(message: &Envelope) -> bool {
-    message.is_reserved() && [PUBLISHED, PERMITTED, JOB].contains(&&*message.message)
+    message.purpose() == Some(Purpose::Background) || message.is(Reserved::Permitted)
 }

@@ -8,8 +8,7 @@ use gristmill_core::transaction::job::{CallingJob, Message};
 use gristmill_storage::{Reminder, StorageError};
 
 use super::Cell;
-use crate::call::reserved::JOB;
-use crate::call::{Envelope, ErrorCode, GrainError, Reply, Running};
+use crate::call::{Envelope, ErrorCode, GrainError, Reply, Reserved, Running};
 use crate::persistence::{DeletingTurn, Driver};
 use crate::runtime::sync::lock;
 
@@ -78,7 +77,7 @@ impl Cell {
         let work = lock(&self.work);
         let inner = self.lock();
         let queued = work.iter().flat_map(|work| &work.queue).chain(&inner.mailbox);
-        let queued = queued.filter(|message| message.message == JOB).map(|message| message.data.clone());
+        let queued = queued.filter(|message| message.is(Reserved::Job)).map(|message| message.data.clone());
         driver.waiting_job_messages().into_iter().chain(queued).filter_map(|data| data.decode().ok()).collect()
     }
 }

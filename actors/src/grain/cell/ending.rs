@@ -7,7 +7,7 @@ use gristmill_core::request::{Failure, NotDeliveredReason};
 
 use super::mailbox::WorkBatch;
 use super::{Cell, CellState};
-use crate::call::{ATOMIC, Envelope};
+use crate::call::{Envelope, Reserved};
 use crate::runtime::sync::lock;
 use crate::telemetry::observer;
 
@@ -114,7 +114,7 @@ impl Cell {
     /// Called under the lock, so that messages that are rejected later are queued behind them.
     fn give_back(&self, queue: impl Iterator<Item = Envelope>) -> Vec<Envelope> {
         // A part of an atomic call has no caller after it was cancelled, and must not run.
-        let is_needed = |it: &Envelope| !(it.is_hint() || it.message == ATOMIC && it.is_one_way());
+        let is_needed = |it: &Envelope| !(it.is_hint() || it.is(Reserved::Atomic) && it.is_one_way());
         let (one_way, calls): (Vec<_>, _) = queue.filter(is_needed).partition(Envelope::is_one_way);
         self.context.cluster.original_node().backlog.give_back(&self.context.identity, one_way);
         calls

@@ -7,7 +7,7 @@ use gristmill_core::work::priority::TimeSlice;
 use smol_str::SmolStr;
 use tokio::time::Instant;
 
-use crate::call::{Deadline, Envelope, KEYED, ReplyTo};
+use crate::call::{Deadline, Envelope, ReplyTo, Reserved};
 use crate::persistence::Caller;
 use crate::telemetry::statistics::{DroppedCalls, Registration};
 
@@ -59,7 +59,7 @@ impl WorkBatch {
             let is_wanted = !first.reply.is_cancelled() && overload.is_in_time(first, &self.queue, now);
             let Some(envelope) = self.queue.front_mut() else { break };
             if is_wanted {
-                self.is_one_way = envelope.is_one_way() && (!envelope.is_reserved() || envelope.message == KEYED);
+                self.is_one_way = envelope.is_one_way() && (!envelope.is_reserved() || envelope.is(Reserved::Keyed));
                 self.caller = envelope.reply.take();
                 self.deadline = envelope.origin.deadline;
                 self.method = envelope.message.clone();

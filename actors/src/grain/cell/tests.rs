@@ -354,7 +354,7 @@ async fn full_mailbox_is_not_searched_for_each_rejection() {
 #[test]
 fn search_for_ticks_visits_each_message_once() {
     let message = |name: &str| Envelope::new(name.into(), Payload::default());
-    let tick = || message(crate::call::reserved::TICK);
+    let tick = || message(crate::call::Reserved::Tick.name());
     let mut work = WorkBatch::default();
     work.queue.extend([tick(), tick()]);
     let mut mailbox = VecDeque::from([message("a")]);

@@ -16,9 +16,8 @@ use smol_str::SmolStr;
 use tokio::time::{Instant, timeout_at};
 
 use super::{AnyGrain, Cell};
-use crate::call::reserved::{CHANGE, DEFERRED, JOB, PERMITTED, PUBLISHED, SERIES, START};
 use crate::call::storage_error::read_error;
-use crate::call::{DELETE, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Reply, ReplyTo, TICKET, WAKE};
+use crate::call::{Envelope, ErrorCode, GrainError, KeyedCall, Reply, ReplyTo, Reserved};
 use crate::grain::local;
 use crate::persistence::{Driver, KeyedStep};
 use crate::runtime::sync::lock;
@@ -44,39 +43,62 @@ impl Cell {
     /// The rare paths are boxed, since this future is allocated for each call.
     async fn dispatch_internal(&self, message: &Envelope) -> InternalStep {
         let Some(driver) = self.context.driver() else { return self.refuse(StorageError::NoStorage.into()) };
-        match &*message.message {
-            KEYED if self.settings.is_local => {
+        let Some(reserved) = message.reserved() else { return self.refuse_unknown(message) };
+        match reserved {
+            Reserved::Keyed if self.settings.is_local => {
                 self.refuse(local::unsupported(&self.context.identity.kind, local::USE_IDEMPOTENCY_KEYS))
             }
-            KEYED => self.handle_keyed(driver, message).await.unwrap_or_else(|error| self.refuse(error)),
+            Reserved::Keyed => self.handle_keyed(driver, message).await.unwrap_or_else(|error| self.refuse(error)),
             #[cfg(feature = "serde")]
-            crate::call::ATOMIC => {
+            Reserved::Atomic => {
                 Box::pin(self.begin_part(driver, message)).await.unwrap_or_else(|error| self.refuse(error))
             }
-            PUBLISHED | JOB if self.yield_to_callers(message) => InternalStep::Done,
-            TICKET | PUBLISHED | JOB => {
+            Reserved::Published | Reserved::Job if self.yield_to_callers(message) => InternalStep::Done,
+            Reserved::Ticket | Reserved::Published | Reserved::Job => {
                 Box::pin(self.begin_background(driver, message, None)).await.unwrap_or_else(|error| self.refuse(error))
             }
-            PERMITTED => Box::pin(self.resume_background(driver)).await.unwrap_or_else(|error| self.refuse(error)),
+            Reserved::Permitted => {
+                Box::pin(self.resume_background(driver)).await.unwrap_or_else(|error| self.refuse(error))
+            }
             #[cfg(feature = "serde")]
-            crate::call::reserved::TICK => self.handle_tick(message),
-            START => InternalStep::Done,
-            WAKE => {
+            Reserved::Tick => self.handle_tick(message),
+            Reserved::Start => InternalStep::Done,
+            Reserved::Wake => {
                 driver.wake(message.data.decode().unwrap_or_default());
                 InternalStep::Done
             }
-            DELETE if !self.admit(driver, message, driver.backend.work_of(message)).await => InternalStep::Done,
-            DELETE => {
+            Reserved::Delete if !self.admit(driver, message, driver.backend.work_of(message)).await => {
+                InternalStep::Done
+            }
+            Reserved::Delete => {
                 driver.begin_deletion();
                 Box::pin(self.end_exclusive_turn(driver, message, Reply::empty())).await;
                 InternalStep::Done
             }
-            CHANGE if message.origin.metadata.is_own() => Box::pin(self.handle_change(driver, message)).await,
-            other => {
-                let problem = format!("this member does not know the call `{other}`: it may be an older version");
-                self.refuse(GrainError::new(ErrorCode::Unimplemented, problem))
-            }
+            Reserved::Change if message.origin.metadata.is_own() => Box::pin(self.handle_change(driver, message)).await,
+            Reserved::Change => self.refuse_unknown(message),
+            #[cfg(not(feature = "serde"))]
+            Reserved::Atomic | Reserved::Tick => self.refuse_unknown(message),
+            // These are handled before the mailbox, or occur only as durable calls.
+            Reserved::WithMetadata
+            | Reserved::Probe
+            | Reserved::Pull
+            | Reserved::Close
+            | Reserved::Heartbeat
+            | Reserved::Ping
+            | Reserved::Relay
+            | Reserved::ByIdentity
+            | Reserved::IsActive
+            | Reserved::Series
+            | Reserved::Deferred
+            | Reserved::Flush => self.refuse_unknown(message),
         }
+    }
+
+    #[cold]
+    fn refuse_unknown(&self, message: &Envelope) -> InternalStep {
+        let problem = format!("this member does not know the call `{}`: it may be an older version", message.message);
+        self.refuse(GrainError::new(ErrorCode::Unimplemented, problem))
     }
 
     /// Ends a turn that has SQL statements, a recurring call or a deletion, or is a part of an atomic call. Waits for
@@ -206,8 +228,8 @@ impl Cell {
                 self.end_turn(Err(local::unsupported(&self.context.identity.kind, local::RECEIVE_DURABLE_CALLS)));
                 InternalStep::Done
             }
-            InternalStep::Call(call, _) if call.message == SERIES => Box::pin(self.handle_series(driver)).await,
-            InternalStep::Call(call, _) if call.message == DEFERRED => {
+            InternalStep::Call(call, _) if call.is(Reserved::Series) => Box::pin(self.handle_series(driver)).await,
+            InternalStep::Call(call, _) if call.is(Reserved::Deferred) => {
                 Box::pin(self.handle_deferred(driver, &call)).await
             }
             step => step,

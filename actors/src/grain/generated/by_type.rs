@@ -11,8 +11,7 @@ use gristmill_messages::full_name;
 use smol_str::SmolStr;
 
 use super::unknown;
-use crate::call::reserved::UNNAMED_REPLY;
-use crate::call::{Call, Envelope, GrainError, Reply, ReplyTo};
+use crate::call::{Call, Envelope, GrainError, Reply, ReplyTo, ReservedReply};
 use crate::grain::message_types::MessageTypes;
 pub use crate::grain::message_types::MethodTypes;
 use crate::grain::{Grain, GrainContext, Kind};
@@ -94,7 +93,7 @@ fn rename(
 }
 
 fn name_reply(types: &MethodTypes, reply: Result<Reply, GrainError>) -> Result<Reply, GrainError> {
-    Ok(Reply { message: SmolStr::new_static(types.reply.unwrap_or(UNNAMED_REPLY)), ..reply? })
+    Ok(Reply { message: SmolStr::new_static(types.reply.unwrap_or(ReservedReply::Unnamed.name())), ..reply? })
 }
 
 fn rejection(methods: MessageTypes, call: &Call<'_>, context: &GrainContext) -> GrainError {

@@ -3,10 +3,9 @@
 use gristmill_messages::remote::SystemActor;
 use gristmill_messages::{ActivationId, MemberId, Payload};
 use gristmill_transport::{Request, Target};
-use smol_str::SmolStr;
 
 use super::NO_ACTIVATION;
-use crate::call::reserved::RELAY;
+use crate::call::Reserved;
 pub(crate) use crate::call::schema::links::RelayedCall;
 
 impl RelayedCall {
@@ -22,7 +21,7 @@ impl RelayedCall {
             Target::Activation(activation) => call.activation = activation.get(),
             Target::System(actor) => call.actor = actor.into(),
         }
-        let message = SmolStr::new_static(RELAY);
+        let message = Reserved::Relay.into();
         Request { target: NO_ACTIVATION, message, data: Payload::encode(&call), context: request.context }
     }
 

@@ -1,7 +1,7 @@
 //! Gets the permits for background work. Its messages wait outside the mailbox, so that callers do not wait with them.
 //!
 //! A grain has at most one request for each type of message: the ticket of its durable calls, the messages of topics,
-//! and the requests of jobs. When that is granted, a [`PERMITTED`] in the mailbox brings the messages back, in order.
+//! and the requests of jobs. When that is granted, a [`Reserved::Permitted`] in the mailbox brings the messages back, in order.
 
 use std::collections::VecDeque;
 use std::mem::take;
@@ -18,8 +18,7 @@ use tokio::time::sleep;
 use super::Driver;
 use super::permit::{LimitPermits, TurnPermit};
 use super::pipeline::WaitingMessages;
-use crate::call::reserved::{EARLY, JOB, PERMITTED, PUBLISHED};
-use crate::call::{Envelope, Reply, ReplyTo};
+use crate::call::{Envelope, Reply, ReplyTo, Reserved, ReservedReply};
 use crate::node::{Limited, Permit, Work};
 use crate::runtime::tasks::spawn_boxed_on;
 
@@ -42,7 +41,7 @@ impl Driver {
     pub(crate) fn needs_of_ticket(&self, limit: Option<NonZeroUsize>) -> Needs {
         let inner = self.pipeline.lock();
         let Some(call) = inner.machine.next_call() else { return Needs::default() };
-        let method = Some(SmolStr::new(if call.method == JOB { Work::JOBS } else { &call.method }));
+        let method = Some(SmolStr::new(if call.method == Reserved::Job.name() { Work::JOBS } else { &call.method }));
         if call.runs_user_code() {
             Needs { method, limit, deaths: call.deaths }
         } else {
@@ -78,7 +77,7 @@ impl Driver {
         spawn_boxed_on(&self.backend.node().runtime, Arc::clone(self).await_permit(needs, sender));
     }
 
-    /// Takes the messages that a [`PERMITTED`] is for, and the permit for the first of them.
+    /// Takes the messages that a [`Reserved::Permitted`] is for, and the permit for the first of them.
     pub(crate) fn take_permitted(&self) -> Option<(VecDeque<Envelope>, TurnPermit)> {
         let mut inner = self.pipeline.lock();
         let mut permitted = inner.waiting.extract_if(.., |waiting| !waiting.permit.is_empty()).next()?;
@@ -94,7 +93,7 @@ impl Driver {
     /// The requests of jobs among that work.
     pub(crate) fn waiting_job_messages(&self) -> Vec<Payload> {
         let inner = self.pipeline.lock();
-        let of_jobs = inner.waiting.iter().filter(|waiting| waiting.name == JOB);
+        let of_jobs = inner.waiting.iter().filter(|waiting| waiting.name == Reserved::Job.name());
         of_jobs.flat_map(|waiting| &waiting.messages).map(|message| message.data.clone()).collect()
     }
 
@@ -156,7 +155,7 @@ impl Driver {
         }
         // Sending fails if the activation has ended.
         drop(sender.send(permit));
-        self.backend.enqueue_hint(Envelope::new(SmolStr::new_static(PERMITTED), Payload::default()));
+        self.backend.enqueue_hint(Envelope::new(Reserved::Permitted.into(), Payload::default()));
         let Some(isolation) = isolation else { return };
         tokio::select! {
             biased;
@@ -171,11 +170,13 @@ impl Driver {
             |message: &Envelope| message.origin.deadline.is_some_and(|it| it.begin.elapsed() >= RESEND_TIMEOUT);
         loop {
             let mut old = VecDeque::new();
-            if let Some(waiting) = self.pipeline.lock().waiting.iter_mut().find(|waiting| waiting.name == PUBLISHED) {
+            if let Some(waiting) =
+                self.pipeline.lock().waiting.iter_mut().find(|waiting| waiting.name == Reserved::Published.name())
+            {
                 (old, waiting.messages) = take(&mut waiting.messages).into_iter().partition(is_old);
             }
             for mut message in old {
-                message.reply.take().answer(Ok(Reply::encoded(EARLY, Bytes::new())));
+                message.reply.take().answer(Ok(Reply::encoded(ReservedReply::Early.name(), Bytes::new())));
             }
             sleep(RESEND_TIMEOUT).await;
         }

@@ -25,10 +25,10 @@ use super::readers::Readers;
 use super::turns::{begin_keyed, key_too_long};
 use super::waiter::{PreparedPart, result_of_call};
 use super::{Caller, CommitWaiter, Executor, Input, KeyedStep, WaiterKind};
-use crate::call::atomic::{AtomicCall, Probe, STORED_REPLY, Visit, cancelled, is_refusal, nothing_saved, refused_by};
+use crate::call::atomic::{AtomicCall, Probe, Visit, cancelled, is_refusal, nothing_saved, refused_by};
 use crate::call::awaited::GrainMethod;
 use crate::call::storage_error::{after_activation, read_error};
-use crate::call::{ATOMIC, Answered, Envelope, ErrorCode, GrainError, Reply, ReplyTo, Unanswered};
+use crate::call::{Answered, Envelope, ErrorCode, GrainError, Reply, ReplyTo, Reserved, ReservedReply, Unanswered};
 use crate::persistence::backend::{GrainBackend, outcome_of_error};
 
 /// Takes a part through the pipeline of its grain, and passes the call on.
@@ -264,7 +264,7 @@ impl Participant<'_> {
         let publications = turn.actions.as_mut().and_then(|actions| actions.take_publications());
         let caller = CommitWaiter { actions: turn.actions, ..CommitWaiter::new(None, WaiterKind::Part(Some(waiting))) };
         // The last grain fills in the results.
-        let outcome = TurnOutcome::Returned { name: ATOMIC.into(), data: Payload::default() };
+        let outcome = TurnOutcome::Returned { name: Reserved::Atomic.name().into(), data: Payload::default() };
         inner.read = Weak::new();
 
         let mut io = None;
@@ -360,7 +360,7 @@ async fn verdict_of(verdict: oneshot::Receiver<Answered>) -> Result<Reply, Grain
 
 fn classify(answer: &Result<Reply, GrainError>) -> Returned {
     match answer {
-        Ok(reply) if reply.message == STORED_REPLY => Returned::StoredResults,
+        Ok(reply) if reply.message == ReservedReply::Stored.name() => Returned::StoredResults,
         Ok(_) => Returned::Results,
         Err(error) if error.is_denial() => Returned::Denial,
         Err(error) if error.code == ErrorCode::Aborted => Returned::Abort,

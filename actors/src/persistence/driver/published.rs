@@ -20,8 +20,7 @@ use super::open_turn::OpenTurn;
 use super::pipeline::Startup;
 use super::subscriptions::SubscriptionCache;
 use crate::call::metadata::Values;
-use crate::call::reserved::{DEFER, EARLY, PASSED, UNSUBSCRIBED};
-use crate::call::{Envelope, GrainError, Origin, Reply, ReplyTo};
+use crate::call::{Envelope, GrainError, Origin, Reply, ReplyTo, ReservedReply};
 use crate::runtime::clock::wall_clock;
 
 /// How long a subscription waits for its live topic. One that takes longer is failing over, and reads the stored list.
@@ -133,10 +132,14 @@ impl Driver {
         };
         let call = match admission.map_err(|limit| Err(GrainError::internal(limit)))? {
             Admission::Run(call) => call,
-            Admission::Passed(number) => return Err(Ok(Reply::encoded(PASSED, number.encode_to_vec().into()))),
-            Admission::Early => return Err(Ok(Reply::encoded(EARLY, Bytes::new()))),
-            Admission::Defer => return Err(Ok(Reply::encoded(DEFER, Bytes::new()))),
-            Admission::Unsubscribed => return Err(Ok(Reply::encoded(UNSUBSCRIBED, Bytes::new()))),
+            Admission::Passed(number) => {
+                return Err(Ok(Reply::encoded(ReservedReply::Passed.name(), number.encode_to_vec().into())));
+            }
+            Admission::Early => return Err(Ok(Reply::encoded(ReservedReply::Early.name(), Bytes::new()))),
+            Admission::Defer => return Err(Ok(Reply::encoded(ReservedReply::Defer.name(), Bytes::new()))),
+            Admission::Unsubscribed => {
+                return Err(Ok(Reply::encoded(ReservedReply::Unsubscribed.name(), Bytes::new())));
+            }
         };
         Ok(handler_envelope(call, trace, turn))
     }

@@ -12,8 +12,7 @@ use gristmill_core::transaction::{Due, Entry};
 
 use super::Driver;
 use super::pipeline::Startup;
-use crate::call::reserved::{DEFERRED, JOB, PERMITTED, START};
-use crate::call::{ATOMIC, Envelope, KEYED, TICKET, WAKE};
+use crate::call::{Envelope, Reserved};
 use crate::runtime::clock::wall_clock;
 
 impl Driver {
@@ -25,12 +24,28 @@ impl Driver {
         {
             return Some(false);
         }
-        Some(match &*message.message {
-            KEYED | ATOMIC | START => true,
-            JOB => self.pipeline.lock().machine.has_record(),
-            TICKET | PERMITTED => self.has_call_to_run().await,
-            WAKE => self.has_due_call(message.data.decode().unwrap_or_default()).await?,
-            _ => !message.is_reserved(),
+        let Some(reserved) = message.reserved() else { return Some(!message.is_reserved()) };
+        Some(match reserved {
+            Reserved::Keyed | Reserved::Atomic | Reserved::Start => true,
+            Reserved::Job => self.pipeline.lock().machine.has_record(),
+            Reserved::Ticket | Reserved::Permitted => self.has_call_to_run().await,
+            Reserved::Wake => self.has_due_call(message.data.decode().unwrap_or_default()).await?,
+            Reserved::WithMetadata
+            | Reserved::Probe
+            | Reserved::Pull
+            | Reserved::Close
+            | Reserved::Heartbeat
+            | Reserved::Ping
+            | Reserved::Relay
+            | Reserved::ByIdentity
+            | Reserved::IsActive
+            | Reserved::Tick
+            | Reserved::Series
+            | Reserved::Published
+            | Reserved::Deferred
+            | Reserved::Delete
+            | Reserved::Change
+            | Reserved::Flush => false,
         })
     }
 
@@ -63,7 +78,7 @@ impl Driver {
             return None;
         }
         let rows = self.backend.storage.first_rows_of_each(ranges, 1).await.ok()?;
-        Some(Entry::all(rows).any(|entry| entry.call.next <= now && entry.call.method != DEFERRED))
+        Some(Entry::all(rows).any(|entry| entry.call.next <= now && entry.call.method != Reserved::Deferred.name()))
     }
 
     /// Ends the postponement. The caller has to run `on_activate` now.

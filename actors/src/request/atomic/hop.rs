@@ -10,8 +10,7 @@ use tokio::time::Instant;
 
 use crate::call::atomic::{AtomicCall, Probe, ProbeReply, Receiver};
 use crate::call::request_error::RequestError;
-use crate::call::reserved::PROBE;
-use crate::call::{ATOMIC, Reply};
+use crate::call::{Reply, Reserved};
 use crate::node::Pid;
 use crate::node::context::ClusterContext;
 use crate::request::GrainRef;
@@ -49,14 +48,14 @@ impl Hop {
             return Err(RequestError::TooLarge { bytes: message.len(), limit });
         }
         self.0.timeout = Some(deadline.saturating_duration_since(Instant::now()));
-        self.0.call(&Encoded(SmolStr::new_static(ATOMIC), message)).await
+        self.0.call(&Encoded(Reserved::Atomic.into(), message)).await
     }
 }
 
 /// Returns [`Stage::Waiting`] also if the grain does not answer, or is on a member of version 0.1.4.
 pub(crate) async fn probe(cluster: &ClusterContext, grain: &ClusterIdentity, probe: Probe, timeout: Duration) -> Stage {
     let grain = GrainRef::for_one_call(cluster.clone(), grain.clone()).deadline(timeout);
-    let reply = grain.call(&Encoded(SmolStr::new_static(PROBE), Payload::encode(&probe))).await;
+    let reply = grain.call(&Encoded(Reserved::Probe.into(), Payload::encode(&probe))).await;
     let reply: Option<ProbeReply> = reply.ok().and_then(|reply| reply.data.decode().ok());
     reply.unwrap_or_default().stage()
 }

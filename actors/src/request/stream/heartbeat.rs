@@ -6,10 +6,9 @@ use gristmill_core::departure::Activity;
 use gristmill_core::stream::HEARTBEAT_INTERVAL;
 use gristmill_messages::{MemberId, Payload};
 use gristmill_transport::{Lane, Request};
-use smol_str::SmolStr;
 use tokio::time::{Instant, sleep_until};
 
-use crate::call::reserved::HEARTBEAT;
+use crate::call::Reserved;
 use crate::node::peers::{ContactError, NO_ACTIVATION};
 use crate::node::{Node, SourceNode};
 use crate::runtime::tasks::spawn_boxed_on;
@@ -37,7 +36,7 @@ async fn run(node: Arc<Node>, member: MemberId) {
 /// Uses the control lane, because calls may fill the data lane for a long time.
 async fn send(node: &Node, member: MemberId, deadline: Instant) -> Result<(), ContactError> {
     let Some(endpoint) = node.peers.known(member) else { return Ok(()) };
-    let message = SmolStr::new_static(HEARTBEAT);
+    let message = Reserved::Heartbeat.into();
     let request = Request { target: NO_ACTIVATION, message, data: Payload::default(), context: None };
     let (connection, request) = node.peers.route(&endpoint, Lane::Control, request, deadline).await?;
     Ok(connection.notify(request, deadline).await?)

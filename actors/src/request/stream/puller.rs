@@ -12,8 +12,7 @@ use tokio::time::timeout;
 
 use super::{LARGE_BATCH_BYTES, heartbeat};
 use crate::call::request_error::RequestError;
-use crate::call::reserved::{CLOSE, PULL, STREAM};
-use crate::call::{ErrorCode, GrainError};
+use crate::call::{ErrorCode, GrainError, Reserved, ReservedReply};
 use crate::node::{Node, SourceNode};
 use crate::request::GrainRef;
 use crate::request::message::{Outgoing, Typed};
@@ -47,7 +46,8 @@ impl Puller {
         let pinned = pin_activation(grain);
         let grain = grain.without_key();
         let reply = grain.call_method(message, message.is_read()).await?;
-        let Some(opened) = reply.data.decode::<Pull>().ok().filter(|_| reply.message == STREAM) else {
+        let Some(opened) = reply.data.decode::<Pull>().ok().filter(|_| reply.message == ReservedReply::Stream.name())
+        else {
             let problem = format!("`{}` has a single result", message.name());
             return Err(RequestError::UnexpectedReply { expected: "a stream".into(), problem });
         };
@@ -91,7 +91,7 @@ impl Puller {
     /// Ends the stream on the grain's member. If this fails, the stream expires.
     pub(super) async fn close(&self) {
         if self.is_open && !self.node.departure.has_ended(Activity::Streams) {
-            drop(self.call(CLOSE, 0).await);
+            drop(self.call(Reserved::Close.name(), 0).await);
         }
     }
 
@@ -99,7 +99,7 @@ impl Puller {
         let mut previous = None;
         for number in 1.. {
             // The pull does not wait for room, so that it is in flight while the reader decodes the previous batch.
-            let (pulled, ()) = join(self.call(PULL, number), pass_on(previous.take())).await;
+            let (pulled, ()) = join(self.call(Reserved::Pull.name(), number), pass_on(previous.take())).await;
             let batch = match pulled {
                 Ok(batch) if batch.end.is_some() => return Some(Ok(batch)),
                 Ok(batch) if batch.lengths.is_empty() => continue,
@@ -123,7 +123,7 @@ impl Puller {
             if let Ok(place) = timeout(RENEWAL_INTERVAL, reader.reserve()).await {
                 return Ok(place.ok());
             }
-            let renewed = self.call(PULL, 0).await;
+            let renewed = self.call(Reserved::Pull.name(), 0).await;
             // Otherwise the next pull reports a failure.
             if self.is_followed {
                 renewed?;

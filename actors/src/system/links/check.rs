@@ -10,10 +10,10 @@ use gristmill_core::Member;
 use gristmill_messages::remote::not_delivered::Reason;
 use gristmill_messages::{MemberId, Payload};
 use gristmill_transport::{CallError, Lane, Outcome, Request};
-use smol_str::SmolStr;
 use tokio::time::{Instant, sleep};
 
-use crate::call::reserved::{PING, RELAYS};
+use crate::call::Reserved;
+use crate::call::reserved::RELAYS;
 use crate::node::Node;
 use crate::node::peers::{ContactError, Endpoint, NO_ACTIVATION, RelayedCall};
 use crate::runtime::environment::random_range;
@@ -94,5 +94,5 @@ async fn can_relay(node: &Node, relay: &Member, peer: MemberId, deadline: Instan
 }
 
 fn ping() -> Request {
-    Request { target: NO_ACTIVATION, message: SmolStr::new_static(PING), data: Payload::default(), context: None }
+    Request { target: NO_ACTIVATION, message: Reserved::Ping.into(), data: Payload::default(), context: None }
 }

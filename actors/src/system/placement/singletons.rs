@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::pid_cache::request_activation;
-use crate::call::reserved::START;
+use crate::call::Reserved;
 use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::request::GrainRef;
@@ -85,7 +85,7 @@ impl Singleton<'_> {
     async fn start(&self) -> bool {
         let cluster = ClusterContext::new(Arc::clone(self.node));
         let grain = GrainRef::for_one_call(cluster, ClusterIdentity::clone(&self.grain));
-        grain.notify_encoded(START, Bytes::new()).await.is_ok()
+        grain.notify_encoded(Reserved::Start.name(), Bytes::new()).await.is_ok()
     }
 
     fn backoff(&self, owner: &Member) -> SingletonBackoff {

@@ -10,7 +10,7 @@ use gristmill_messages::{MemberId, Payload};
 use gristmill_transport::{CallError, IncomingRequest, Lane, Outcome, Peer, Request};
 use tokio::time::Instant;
 
-use crate::call::reserved::RELAY;
+use crate::call::Reserved;
 use crate::node::peers::{Endpoint, RelayedCall};
 use crate::node::{Node, not_delivered};
 use crate::runtime::tasks::spawn_boxed;
@@ -42,7 +42,7 @@ fn decode(from: &Peer, request: &IncomingRequest) -> Option<(MemberId, RelayedCa
     // Only a member may speak for another node.
     let is_allowed = call.caller_address.is_none() || from.address.is_some();
     let peer = MemberId::try_from(&*call.peer).ok()?;
-    (is_allowed && call.message != RELAY).then_some((peer, call))
+    (is_allowed && call.message != Reserved::Relay.name()).then_some((peer, call))
 }
 
 /// The window of the connection to the receiver bounds the tasks.

@@ -13,8 +13,7 @@ use ractor::{ActorRef, MessagingErr};
 use super::event::ConnectionEvent;
 use super::{RemotingMessage, by_identity, relay};
 use crate::call::outcome::Outcome;
-use crate::call::reserved::{BY_IDENTITY, HEARTBEAT, IS_ACTIVE, RELAY};
-use crate::call::{ActivationHandle, Deadline, Envelope, Origin, ReplyTo, SHED};
+use crate::call::{ActivationHandle, Deadline, Envelope, Origin, ReplyTo, Reserved, SHED};
 use crate::node::{
     Block, DeliveryMessage, GossipMessage, MemberListMessage, Node, PidCacheMessage, PlacementMessage, not_delivered,
 };
@@ -71,15 +70,17 @@ impl Handler for Router {
         match request.target {
             Target::Activation(activation) => match node.activation_handle(activation) {
                 Some(handle) => deliver(&node, &*handle, envelope(request)),
-                None if request.message == HEARTBEAT => node.stream_readers.heard(peer.member),
-                None if request.message == BY_IDENTITY => by_identity::receive(&node, peer, request),
-                None if request.message == IS_ACTIVE => by_identity::answer_if_active(&node, request),
-                None if request.message == RELAY => {
-                    if let Some((caller, request)) = relay::receive(&node, peer, request) {
-                        self.request(&caller, request);
+                None => match Reserved::of(&request.message) {
+                    Some(Reserved::Heartbeat) => node.stream_readers.heard(peer.member),
+                    Some(Reserved::ByIdentity) => by_identity::receive(&node, peer, request),
+                    Some(Reserved::IsActive) => by_identity::answer_if_active(&node, request),
+                    Some(Reserved::Relay) => {
+                        if let Some((caller, request)) = relay::receive(&node, peer, request) {
+                            self.request(&caller, request);
+                        }
                     }
-                }
-                None => reject_or_flush(&node, request),
+                    _ => reject_or_flush(&node, request),
+                },
             },
             Target::System(actor) => deliver_to_actor(&node, peer, actor, request),
         }

@@ -7,9 +7,8 @@ use gristmill_core::topic::log::{MessageOutcome, Published};
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
-use crate::call::Reply;
 use crate::call::request_error::RequestError;
-use crate::call::reserved::{DEFER, EARLY, PASSED, PUBLISHED, UNSUBSCRIBED};
+use crate::call::{Reply, Reserved, ReservedReply};
 use crate::node::context::ClusterContext;
 
 /// How long a delivery waits for its answer. A handler that takes longer still runs to its end.
@@ -22,7 +21,8 @@ pub(super) async fn call_handlers(
 ) -> Vec<MessageOutcome> {
     // Not idempotent: whether a message may be delivered again is the topic's decision.
     let grain = cluster.grain(grain).deadline(DELIVERY_TIMEOUT);
-    let call = |published: &Published| grain.request_encoded(PUBLISHED, published.encode_to_vec().into());
+    let call =
+        |published: &Published| grain.request_encoded(Reserved::Published.name(), published.encode_to_vec().into());
     let answers = join_all(calls.iter().map(call)).await;
     let is_reached = answers.first().is_some_and(Result::is_ok);
     let is_live = calls.first().is_some_and(|call| call.live.is_some());
@@ -37,11 +37,11 @@ pub(super) async fn call_handlers(
 /// `is_reached` is set if the first call of the delivery has succeeded.
 fn outcome(answer: Result<Reply, RequestError>, is_reached: bool) -> MessageOutcome {
     match answer {
-        Ok(reply) => match reply.name() {
-            EARLY => MessageOutcome::Early,
-            DEFER => MessageOutcome::Defer,
-            UNSUBSCRIBED => MessageOutcome::Unsubscribed,
-            PASSED => reply
+        Ok(reply) => match ReservedReply::of(reply.name()) {
+            Some(ReservedReply::Early) => MessageOutcome::Early,
+            Some(ReservedReply::Defer) => MessageOutcome::Defer,
+            Some(ReservedReply::Unsubscribed) => MessageOutcome::Unsubscribed,
+            Some(ReservedReply::Passed) => reply
                 .data
                 .decode()
                 .map_or_else(|error| MessageOutcome::Failed(error.to_string()), MessageOutcome::Passed),

@@ -9,8 +9,7 @@ use futures_util::future::BoxFuture;
 use gristmill_core::transaction::{Snapshot, StoredCall};
 use gristmill_storage::StorageError;
 
-use crate::call::reserved::JOB;
-use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply};
+use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply, Reserved};
 use crate::grain::settings::KindSettings;
 use crate::grain::struct_grain::job::supervisor::JobHost;
 use crate::grain::struct_grain::shared::activation::Activation;
@@ -103,7 +102,7 @@ impl Changes {
         let Activation { definition, context, driver, view, .. } = &*self.activation;
         let (method, view) = match (definition.find(call.envelope()), view.get().map(Box::as_ref), &self.jobs) {
             (Some(method), Some(view), _) => (method, view),
-            (None, Some(view), Some(jobs)) if call.name() == JOB => {
+            (None, Some(view), Some(jobs)) if call.name() == Reserved::Job.name() => {
                 return jobs.handle(&call, view).map(Dispatch::Done);
             }
             (_, None, _) if definition.has_hooks() => return self.receive_while_postponed(&call).map(Dispatch::Done),

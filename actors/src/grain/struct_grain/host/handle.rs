@@ -14,8 +14,7 @@ use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
 
 use super::changes::Changes;
-use crate::call::reserved::{JOB, PROBE};
-use crate::call::{ActivationHandle, ActivationStatus, Envelope, GrainError, KeyedCall, Refused, Reply};
+use crate::call::{ActivationHandle, ActivationStatus, Envelope, GrainError, KeyedCall, Refused, Reply, Reserved};
 use crate::grain::GrainContext;
 use crate::grain::cell::{AnyGrain, Cell};
 use crate::grain::settings::KindSettings;
@@ -111,14 +110,14 @@ impl StructHandle {
     #[inline(never)]
     fn admit_reserved(&self, envelope: &mut Envelope) -> bool {
         if let Some(jobs) = &self.jobs
-            && envelope.message == JOB
+            && envelope.is(Reserved::Job)
         {
             jobs.arrived(envelope);
         }
         let has_started = self.activation.view.initialized();
         let answer = match self.check_keyed_caller(envelope) {
             Err(denial) => Err(denial),
-            Ok(()) if envelope.message == PROBE => self.cell.answer_probe(envelope),
+            Ok(()) if envelope.is(Reserved::Probe) => self.cell.answer_probe(envelope),
             Ok(()) if has_started && envelope.atomic_header().is_some_and(|it| it.only_activates) => Reply::empty(),
             Ok(()) => return true,
         };

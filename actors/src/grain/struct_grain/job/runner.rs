@@ -25,9 +25,8 @@ use crate::call::call_error::{CallError, Never};
 use crate::call::metadata::Values;
 use crate::call::outcome::Outcome;
 use crate::call::request_error::RequestError;
-use crate::call::reserved::JOB;
 use crate::call::trace::{CallSpan, Relation, Side, w3c};
-use crate::call::{Call, Envelope, ErrorCode, GrainError, Origin, Running};
+use crate::call::{Call, Envelope, ErrorCode, GrainError, Origin, Reserved, Running};
 use crate::grain::durable::turn::Scope;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::definition::{Method, Shape};
@@ -52,7 +51,7 @@ pub(super) fn own_grain(context: &GrainContext) -> GrainRef {
 }
 
 pub(super) async fn send(grain: &GrainRef, message: &Message) -> Result<job::Reply, RequestError> {
-    let reply = grain.call_idempotent(&Typed(JOB, message)).await?;
+    let reply = grain.call_idempotent(&Typed(Reserved::Job.name(), message)).await?;
     let malformed = |problem| RequestError::UnexpectedReply { expected: "the reply to a job".into(), problem };
     reply.data.decode().map_err(|error| malformed(error.to_string()))
 }

@@ -19,7 +19,7 @@ use crate::call::atomic::{AtomicCall, Receiver, cancelled, nothing_saved, too_la
 use crate::call::outcome::Outcome;
 use crate::call::request_error::{RequestError, Undelivered};
 use crate::call::storage_error::after_activation;
-use crate::call::{ATOMIC, Envelope, ErrorCode, GrainError, Reply};
+use crate::call::{Envelope, ErrorCode, GrainError, Reply, Reserved};
 use crate::persistence::backend::GrainBackend;
 use crate::persistence::driver::Caller;
 use crate::persistence::driver::pipeline::Pipeline;
@@ -170,7 +170,7 @@ impl<'a> Next<'a> {
         if results.len() + REPLY_OVERHEAD > limit {
             return Ok(Err(too_large(results.len() + REPLY_OVERHEAD, limit)));
         }
-        let results = Ok(Reply { message: SmolStr::new_static(ATOMIC), data: results.into() });
+        let results = Ok(Reply { message: Reserved::Atomic.into(), data: results.into() });
         if writes.is_empty() {
             return Ok(results);
         }

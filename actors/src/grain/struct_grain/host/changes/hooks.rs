@@ -15,9 +15,8 @@ use tokio::time::Instant;
 use super::{Change, Changes, activate};
 use crate::call::metadata::Values;
 use crate::call::outcome::Outcome;
-use crate::call::reserved::JOB;
 use crate::call::storage_error::read_error;
-use crate::call::{Call, ErrorCode, GrainError, Reply, ReplyTo};
+use crate::call::{Call, ErrorCode, GrainError, Reply, ReplyTo, Reserved};
 use crate::grain::own_call::{OwnCall, result_of};
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::codec::AnyState;
@@ -65,7 +64,7 @@ impl Changes {
     #[cold]
     pub(super) fn receive_while_postponed(&self, call: &Call<'_>) -> Result<Reply, GrainError> {
         let Activation { definition, context, driver, .. } = &*self.activation;
-        if let Some(jobs) = self.jobs.as_ref().filter(|_| call.name() == JOB) {
+        if let Some(jobs) = self.jobs.as_ref().filter(|_| call.name() == Reserved::Job.name()) {
             return jobs.handle(call, &*definition.view(context, driver)?);
         }
         // The durable call was not known to lead to a method when its turn began.
