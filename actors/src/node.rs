@@ -12,25 +12,20 @@ pub(crate) mod settings;
 pub(crate) mod store;
 mod tables;
 
-use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use arc_swap::{ArcSwap, ArcSwapOption};
-use gristmill_core::membership::links::Links;
-use gristmill_core::membership::witness::StorageAccess;
+use arc_swap::ArcSwapOption;
 use gristmill_core::placement::deactivation::Cause;
 use gristmill_core::placement::moves::SealedParcel;
-use gristmill_core::placement::{Location, Rendezvous, Unresolved};
+use gristmill_core::placement::{Location, Unresolved};
 use gristmill_core::request::{NotDeliveredReason, RetryBudget};
-use gristmill_core::topology::Topology;
 use gristmill_core::{Member, RequestId, Timestamp};
 use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, TopologyVersion, logging};
 use gristmill_transport::watch;
-use rustc_hash::FxBuildHasher;
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use self::departure::SharedDeparture;
@@ -40,17 +35,20 @@ pub(crate) use self::message::{
     DeliveryMessage, GossipExport, GossipMessage, MemberListMessage, NotJoined, PidCacheMessage, PlacementMessage,
     Published, TimedOutCall, TopicStream, TopologyAnswer, TopologyRequestError, Update, Values,
 };
+use self::tables::activations::LocalActivations;
 pub(crate) use self::tables::admission::{Admission, AdmissionPermit, Work};
 pub(crate) use self::tables::background_targets::BackgroundTarget;
 use self::tables::background_targets::BackgroundTargets;
 pub(crate) use self::tables::backlog::{Backlog, BacklogEntry};
+use self::tables::checks::Checks;
 use self::tables::cpu::CpuLoad;
 use self::tables::failed_starts::FailedStarts;
 pub(crate) use self::tables::in_flight::Entered;
 use self::tables::in_flight::InFlight;
 pub(crate) use self::tables::lease::Lease;
+use self::tables::links::LinkTable;
 pub(crate) use self::tables::locations::{CachedPid, Pid, PidCache, RemoteEntry};
-use self::tables::memory::{MemoryActivity, key_filter_memory};
+use self::tables::memory::MemoryActivity;
 use self::tables::permits::Permits;
 #[cfg(feature = "serde")]
 pub(crate) use self::tables::permits::postponed::Recall;
@@ -59,26 +57,26 @@ pub(crate) use self::tables::send_queue::{
     Dequeued, Dispatched, Front, Hold, Position, QueueKey, Queued, Retries, SendQueues, Unsent,
 };
 use self::tables::singletons::Singletons;
-use self::tables::stream_peers::StreamPeers;
-pub(crate) use self::tables::stream_peers::{ReaderNode, SourceNode};
+use self::tables::streams::Streams;
+pub(crate) use self::tables::streams::{ReaderNode, SourceNode};
 pub(crate) use self::tables::topics;
+pub(crate) use self::tables::view::Block;
+use self::tables::view::View;
 use self::tables::wakes::Wakes;
 pub(crate) use self::tables::wakes::{Pushed, WakeLane, WakeTarget};
 pub(crate) use self::tables::wind_down::InternalCaller;
 use self::tables::wind_down::WindDown;
-use crate::call::request_error::RequestError;
+use self::tables::witness::WitnessStatus;
+use crate::call::Ended;
 use crate::call::reserved::DRAINED;
-use crate::call::{ActivationHandle, Ended};
 use crate::node::peers::Peers;
 use crate::node::settings::Settings;
 use crate::node::store::{ControlStore, Store};
-use crate::runtime::clock::wall_clock;
 use crate::runtime::counts::Counts;
-use crate::runtime::hash::ConcurrentMap;
 use crate::runtime::sync::lock;
 use crate::telemetry::Telemetry;
 use crate::telemetry::event::{ClusterEvent, Events};
-use crate::telemetry::statistics::{BrokenLink, Statistics};
+use crate::telemetry::statistics::Statistics;
 
 /// Whether a node owns grains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,20 +87,7 @@ pub(crate) enum Role {
     Client,
 }
 
-/// The reason and expiry of a block, as reported to the blocked member.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Block {
-    pub(crate) reason: String,
-    pub(crate) until: Timestamp,
-}
-
-/// A publication that waits to be sent to its topic.
-pub(crate) struct Publication {
-    pub(crate) batch: Vec<u8>,
-    pub(crate) publisher: oneshot::Sender<Result<gristmill_core::topic::PublishReceipt, RequestError>>,
-}
-
-/// The shared state of one node instance.
+/// The shared state of one node instance. A visible field is immutable, or a table that does its own locking.
 pub(crate) struct Node {
     pub(crate) me: Member,
     pub(crate) role: Role,
@@ -110,30 +95,20 @@ pub(crate) struct Node {
     pub(crate) clock: Clock,
     /// Written by the member list and by the storage ownership.
     pub(crate) lease: Lease,
-    /// Replaced atomically and only by the member list, so that all components agree on the owners.
-    pub(crate) view: ArcSwap<Rendezvous>,
-    /// Signals that placement has applied a new view.
-    pub(crate) view_applied: watch::Sender<()>,
-    /// The local activations. Written only by the directory.
-    pub(crate) activations: ConcurrentMap<ActivationId, Arc<dyn ActivationHandle>, FxBuildHasher>,
+    pub(crate) view: View,
+    pub(crate) activations: LocalActivations,
     pub(crate) pids: PidCache,
     pub(crate) singletons: Singletons,
     #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains postpone their hooks"))]
     pub(crate) failed_starts: FailedStarts,
     /// Boxed, so that its counters share no cache line with the tables that each call reads.
     pub(crate) memory: Box<MemoryActivity>,
-    pub(crate) key_filter_memory: Arc<Semaphore>,
     pub(crate) backlog: Backlog,
     pub(crate) send_queues: SendQueues,
     pub(crate) peers: Peers,
     pub(crate) telemetry: Telemetry,
-    pub(crate) in_flight: InFlight,
-    /// The streams that this node reads from each member, and those that it serves under its own id.
-    pub(crate) streams: Counts<MemberId>,
-    /// The streams that this node reads from kinds that it does not host, by the hash of their grain.
-    pub(crate) streamed_grains: Counts<u64>,
-    pub(crate) stream_readers: StreamPeers<ReaderNode>,
-    pub(crate) stream_sources: StreamPeers<SourceNode>,
+    in_flight: InFlight,
+    pub(crate) streams: Streams,
     /// The supervisors of jobs, by the kind of their grain. They outlive their activations.
     pub(crate) job_supervisors: Counts<String>,
     pub(crate) admission: Arc<Admission>,
@@ -141,43 +116,18 @@ pub(crate) struct Node {
     pub(crate) permits: Permits,
     pub(crate) wakes: Wakes,
     pub(crate) background_targets: BackgroundTargets,
-    last_departure: AtomicU64,
     /// Runs the reads that are not `async`. Each activation bounds its own.
     #[cfg(feature = "serde")]
     pub(crate) reads: crate::runtime::work_queue::WorkQueue<crate::call::queued_read::QueuedRead>,
     /// The runtime on which the node was started and its grains run.
     pub(crate) runtime: Handle,
-    /// The blocks of the members in the view's block list. Written only by the member list, before the view.
-    pub(crate) blocks: ArcSwap<BTreeMap<MemberId, Block>>,
-    /// The members whose settings differ from this node's, with the differences.
-    pub(crate) other_settings: ArcSwap<BTreeMap<MemberId, String>>,
-    /// The warnings of the last [`check_configuration`](crate::GrainStorage::check_configuration).
-    pub(crate) storage_warnings: ArcSwap<Vec<String>>,
-    /// The publication queue of each topic to which this node is publishing.
-    pub(crate) publications: ConcurrentMap<String, mpsc::UnboundedSender<Publication>>,
     pub(crate) topics: Box<topics::Topics>,
+    pub(crate) witness: WitnessStatus,
+    pub(crate) links: LinkTable,
+    pub(crate) checks: Checks,
     retry_budget: Mutex<RetryBudget>,
     parts: OnceLock<Parts>,
     next_request: AtomicU64,
-    /// The hash of the last topology on which all members were seen to agree.
-    pub(crate) agreed: AtomicU64,
-    /// Whether this node may activate grains. False until its cluster is known to own the storage backend.
-    pub(crate) may_activate: AtomicBool,
-    /// Whether all members use the witness, which then alone decides on evictions. Written only by the member list.
-    pub(crate) is_witness_in_charge: AtomicBool,
-    /// Why the witness is unavailable, if it is. Written only by the member list.
-    pub(crate) witness_outage: ArcSwapOption<String>,
-    /// Written only by the access check, which only members with the witness run.
-    pub(crate) storage_access: Mutex<StorageAccess>,
-    /// Why the last read of the roster failed, if it did. Written only by the member list.
-    pub(crate) roster_read_error: ArcSwapOption<String>,
-    /// Notified when a read of the roster begins on the reserved connection, so that another can share its statement.
-    pub(crate) roster_read_begun: Notify,
-    pub(crate) links: Mutex<Links>,
-    /// Written only by the check of the links.
-    pub(crate) broken_links: ArcSwap<BTreeMap<MemberId, BrokenLink>>,
-    /// Whether this node has marked the indexes that it lacks as outdated. It must do so before loading any state.
-    pub(crate) has_checked_indexes: AtomicBool,
     /// The reason why no member is reachable. Written only by the member list.
     isolated: ArcSwapOption<String>,
     pub(crate) departure: SharedDeparture,
@@ -253,59 +203,41 @@ impl Node {
         statistics: Arc<Statistics>,
     ) -> Self {
         let metrics = config.metrics;
-        let without_storage = config.storage.is_none();
         Self {
             cpu: CpuLoad::new(config.request_timeout, Arc::clone(&statistics)),
             pids: PidCache::new(config.pid_cache.get()),
             failed_starts: FailedStarts::default(),
             singletons: Singletons::new(&config.hosting.singletons),
-            memory: Box::default(),
-            key_filter_memory: Arc::new(key_filter_memory(config.memory_budget)),
+            memory: Box::new(MemoryActivity::new(config.memory_budget)),
             backlog: Backlog::default(),
             send_queues: SendQueues::default(),
-            storage_access: Mutex::new(StorageAccess::new(&config.timing.membership)),
-            roster_read_error: ArcSwapOption::empty(),
-            roster_read_begun: Notify::new(),
-            links: Mutex::default(),
-            broken_links: ArcSwap::default(),
+            witness: WitnessStatus::new(&config.timing.membership),
+            links: LinkTable::default(),
+            checks: Checks::new(config.storage.is_some()),
             departure: SharedDeparture::new(&config, !me.kinds.contains(DRAINED)),
             me,
             role,
             config,
             clock: Clock::new(),
             lease: Lease::new(),
-            view: ArcSwap::default(),
-            view_applied: watch::Sender::default(),
-            activations: ConcurrentMap::default(),
+            view: View::new(),
+            activations: LocalActivations::default(),
+            streams: Streams::default(),
             peers,
             runtime: Handle::current(),
             admission: Admission::new(Arc::clone(&statistics)),
             telemetry: Telemetry::new(metrics, events, statistics),
             in_flight: InFlight::default(),
-            streams: Counts::default(),
-            streamed_grains: Counts::default(),
-            stream_readers: StreamPeers::default(),
-            stream_sources: StreamPeers::default(),
             job_supervisors: Counts::default(),
             permits: Permits::default(),
             wakes: Wakes::default(),
             background_targets: BackgroundTargets::default(),
-            last_departure: AtomicU64::new(wall_clock()),
             #[cfg(feature = "serde")]
             reads: Default::default(),
-            blocks: ArcSwap::default(),
-            other_settings: ArcSwap::default(),
-            storage_warnings: ArcSwap::default(),
-            publications: ConcurrentMap::default(),
             topics: Box::default(),
             retry_budget: Mutex::default(),
             parts: OnceLock::new(),
             next_request: AtomicU64::new(1),
-            agreed: AtomicU64::new(0),
-            may_activate: AtomicBool::new(without_storage),
-            is_witness_in_charge: AtomicBool::new(false),
-            witness_outage: ArcSwapOption::empty(),
-            has_checked_indexes: AtomicBool::new(false),
             isolated: ArcSwapOption::empty(),
             wind_down: WindDown::default(),
             successor: OnceLock::new(),
@@ -324,42 +256,14 @@ impl Node {
         }
     }
 
-    /// See [`Environment::last_departure`](gristmill_core::transaction::Environment::last_departure).
-    pub(crate) fn last_departure(&self) -> u64 {
-        self.last_departure.load(Ordering::Relaxed)
-    }
-
-    /// Called before a topology is applied. A member may also have crashed while this one was joining.
-    pub(crate) fn note_departures(&self, next: &Topology) {
-        let view = self.view.load();
-        let current = view.topology();
-        let has_gone = |member: &Member| next.member(member.id).is_none();
-        if current.members().is_empty() || current.members().iter().chain(current.leaving()).any(has_gone) {
-            self.last_departure.store(wall_clock(), Ordering::Relaxed);
-        }
-    }
-
     /// Takes one retry after an overload from the budget, if any is left.
     pub(crate) fn may_retry(&self) -> bool {
         lock(&self.retry_budget).withdraw(self.clock.now(), self.telemetry.metrics.requests.get())
     }
 
-    /// Returns the handle of a local activation.
-    pub(crate) fn activation_handle(&self, activation: ActivationId) -> Option<Arc<dyn ActivationHandle>> {
-        Some(Arc::clone(&*self.activations.get(&activation)?))
-    }
-
-    /// The local activations that meet a condition, in an order that a simulation can repeat.
-    pub(crate) fn activations_where(&self, condition: impl Fn(&dyn ActivationHandle) -> bool) -> Vec<ActivationId> {
-        let mut activations: Vec<_> = self.activations.iter().map(|handle| *handle.key()).collect();
-        activations.retain(|id| self.activation_handle(*id).is_some_and(|handle| condition(&*handle)));
-        activations.sort_unstable();
-        activations
-    }
-
     /// Returns the PID of a local activation.
     pub(crate) fn local_pid(&self, activation: ActivationId) -> Option<Pid> {
-        Some(Pid::Local { activation, handle: self.activation_handle(activation)? })
+        Some(Pid::Local { activation, handle: self.activations.get(activation)? })
     }
 
     /// Adds an activation to the PID cache from outside the PID cache actor.
@@ -368,7 +272,7 @@ impl Node {
         self.pids.insert(identity, pid.clone());
         // If the activation or its member is gone by now, the cache may have been cleared before the insertion.
         let exists = match &pid {
-            Pid::Local { activation, .. } => self.activations.contains_key(activation),
+            Pid::Local { activation, .. } => self.activations.contains(*activation),
             Pid::Remote { endpoint, .. } => self.view.load().topology().member(endpoint.peer()).is_some(),
         };
         if !exists {
@@ -411,7 +315,7 @@ impl Node {
         }
         // Make grain references repeat their lookup, and end the backoff of waiting calls.
         self.pids.clear();
-        self.view_applied.send_replace(());
+        self.view.notify_change();
     }
 
     #[inline]

@@ -244,7 +244,7 @@ impl RootState {
             return;
         }
         let activations = &self.context.current_node().activations;
-        let grains = activations.iter().filter(|handle| !is_reserved(&handle.identity().kind)).count();
+        let grains = activations.matching(|handle| !is_reserved(&handle.identity().kind)).len();
         if grains > 0 {
             logging::warn!(
                 grains,

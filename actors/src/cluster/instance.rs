@@ -313,7 +313,7 @@ impl Instance {
     /// Waits for the calls that were started in this instance or an earlier one.
     pub(super) async fn await_calls(&mut self) {
         self.previous.join_next().await;
-        wait_until(|| self.node.in_flight.is_empty()).await;
+        wait_until(|| !self.node.has_calls_in_flight()).await;
     }
 
     /// Stops all parts in reverse start order. Each step has a timeout.

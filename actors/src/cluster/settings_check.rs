@@ -41,7 +41,7 @@ pub(super) async fn compare_settings(node: Arc<Node>, own: String) {
     {
         let others = all.into_iter().filter_map(|(member, other)| Some((member, differences(&own, &other)?)));
         let others: Arc<BTreeMap<_, _>> = Arc::new(others.collect());
-        let before = node.other_settings.swap(Arc::clone(&others));
+        let before = node.checks.replace_other_settings(Arc::clone(&others));
         for (member, differences) in others.iter().filter(|(member, _)| !before.contains_key(member)) {
             node.telemetry.event(ClusterEvent::OtherSettings { member: *member, differences: differences.clone() });
         }

@@ -98,7 +98,7 @@ pub(crate) struct Opening {
 impl Outlet {
     pub(crate) fn new(context: &GrainContext) -> Result<Self, GrainError> {
         let node = context.cluster.original_node();
-        let Some(counted) = node.streams.enter(node.me.id, MAX_STREAMS) else {
+        let Some(counted) = node.streams.by_member.enter(node.me.id, MAX_STREAMS) else {
             let problem = format!("the member serves {MAX_STREAMS} streams, which is the limit");
             return Err(GrainError::new(ErrorCode::Unavailable, problem));
         };

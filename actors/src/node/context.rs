@@ -196,7 +196,7 @@ impl ClusterContext {
             if node.departure.state().next() != Some(Next::Client) {
                 return Err(NotRunning);
             }
-            let mut changes = node.view_applied.subscribe();
+            let mut changes = node.view.changes();
             let succeeded = changes.wait_for(|()| node.successor().is_some());
             if timeout(node.config.request_timeout, succeeded).await.is_err() {
                 return Err(NotRunning);
@@ -240,7 +240,7 @@ impl ClusterContext {
 
     /// Returns a local activation, or `None` if it has ended.
     pub(crate) fn activation_handle(&self, activation: ActivationId) -> Option<Arc<dyn ActivationHandle>> {
-        self.node.activation_handle(activation)
+        self.node.activations.get(activation)
     }
 
     /// Notifies placement that a grain is active. This method and the following ones use the node instance that
@@ -264,7 +264,7 @@ impl ClusterContext {
 
     pub(crate) fn deactivate(&self, activation: ActivationId) {
         // A grain that is already draining may end before the message arrives.
-        if let Some(handle) = self.node.activation_handle(activation) {
+        if let Some(handle) = self.node.activations.get(activation) {
             handle.end(Cause::StopRequested, Start::Deferred);
         }
         self.deactivate_closed(activation);

@@ -184,6 +184,10 @@ impl Node {
         (!self.departure.has_ended(Activity::Calls)).then_some(entered)
     }
 
+    pub(crate) fn has_calls_in_flight(&self) -> bool {
+        !self.in_flight.is_empty()
+    }
+
     pub(crate) fn step_departure(self: &Arc<Self>, input: Input) {
         // A halt on one thread must have taken effect before another continues with the next stage.
         let _step = lock(&self.departure.step);
@@ -202,8 +206,8 @@ impl Node {
     }
 
     fn cut_off(&self, grains: Grains) {
-        for activation in self.activations_where(|handle| grains == Grains::All || handle.needs_reserve()) {
-            if let Some(handle) = self.activation_handle(activation) {
+        for activation in self.activations.matching(|handle| grains == Grains::All || handle.needs_reserve()) {
+            if let Some(handle) = self.activations.get(activation) {
                 let identity = handle.identity();
                 warn_throttled!(self, %identity, "a grain is stopped, because the grace period is ending");
                 self.telemetry.tally.count_cut_off(identity);

@@ -1,8 +1,6 @@
 //! The status of an index: complete, outdated, or partly built. It is stored in a record of the kind `gristmill`, named
 //! after the index's marker.
 
-use std::sync::atomic::Ordering;
-
 use bytes::Bytes;
 use gristmill_core::transaction::keys;
 use gristmill_messages::ClusterIdentity;
@@ -154,7 +152,7 @@ pub(crate) async fn scan_entries(storage: &Store, grain: &ClusterIdentity) -> Re
 /// Marks as outdated the indexes of this member's kinds that its program does not declare, for example after a
 /// rollback. Does nothing once it has succeeded on this node.
 pub(crate) async fn outdate_unknown(node: &Node, storage: &Store) -> Result<(), StorageError> {
-    let is_done = || node.has_checked_indexes.load(Ordering::Acquire);
+    let is_done = || node.checks.has_checked_indexes();
     if is_done() {
         return Ok(());
     }
@@ -165,6 +163,6 @@ pub(crate) async fn outdate_unknown(node: &Node, storage: &Store) -> Result<(), 
             IndexRecord::outdate(storage, &index).await?;
         }
     }
-    node.has_checked_indexes.store(true, Ordering::Release);
+    node.checks.confirm_indexes();
     Ok(())
 }

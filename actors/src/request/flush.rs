@@ -138,7 +138,7 @@ async fn await_backlog(node: &Arc<Node>, grain: &Arc<ClusterIdentity>) {
 
 /// Waits until an activation has handled the messages that are now in its mailbox, or has ended.
 async fn await_mailbox(node: &Node, activation: ActivationId) {
-    while let Some(handle) = node.activation_handle(activation) {
+    while let Some(handle) = node.activations.get(activation) {
         let (envelope, reached) = marker();
         if handle.deliver_late(envelope).is_ok() {
             drop(reached.await);

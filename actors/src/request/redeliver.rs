@@ -41,7 +41,7 @@ impl Redelivery {
     /// Runs until the backlog of the grain is empty.
     async fn run(mut self) {
         let node = Arc::clone(&self.node);
-        let mut view = node.view_applied.subscribe();
+        let mut view = node.view.changes();
         let mut retries = None;
         loop {
             let lost = self.take();

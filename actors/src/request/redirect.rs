@@ -19,7 +19,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_BATCH: usize = 256;
 
 pub(crate) async fn redirect_to_owners(node: Arc<Node>) {
-    let mut view = node.view_applied.subscribe();
+    let mut view = node.view.changes();
     let mut entries = Vec::new();
     loop {
         let has_changed = if entries.is_empty() {
@@ -47,7 +47,7 @@ async fn redirect(node: &Node, entries: Vec<RemoteEntry>) -> Vec<RemoteEntry> {
         if node.view.load().owner(&entry.grain).is_none_or(|owner| owner.id == entry.member) {
             continue;
         }
-        if !node.streamed_grains.run_unless_counted(&entry.grain.stable_hash(), || node.pids.retire(&entry)) {
+        if !node.streams.by_grain.run_unless_counted(&entry.grain.stable_hash(), || node.pids.retire(&entry)) {
             waiting.push(entry);
         }
     }

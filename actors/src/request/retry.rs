@@ -88,7 +88,7 @@ impl Attempts<'_> {
                     Err(error) => Attempt::Failed(error),
                 },
                 Attempt::Failed(error) => {
-                    let view = view.get_or_insert_with(|| self.grain.cluster.current_node().view_applied.subscribe());
+                    let view = view.get_or_insert_with(|| self.grain.cluster.current_node().view.changes());
                     let after = self.backoff(&mut retries, error).inspect_err(|error| self.report(error, &retries))?;
                     if !after.is_zero() {
                         // The next attempt may find another owner as soon as the topology changes.

@@ -276,7 +276,7 @@ impl QueueSender {
 
     /// Returns a message to the queue, and applies its failure to all messages that would have failed in the same way.
     fn retry(&mut self, position: Position, queued: Queued, failure: &Failure) {
-        self.backoff = Some(self.node.view_applied.subscribe());
+        self.backoff = Some(self.node.view.changes());
         let Some(key) = &self.key else { return };
         let given_up = self.node.send_queues.update(key, |queue| {
             // Decided under the lock, so that no message returns after its caller has tried to withdraw it.

@@ -20,7 +20,6 @@ use self::check::{failed_lanes, find_relay};
 pub(crate) use self::survey::{LinksRequest, answer_survey};
 use crate::node::{Node, Role};
 use crate::runtime::clock::wall_clock;
-use crate::runtime::sync::lock;
 use crate::runtime::timer::deadline_in;
 use crate::telemetry::statistics::{BrokenLink, Level, Note, Subject};
 
@@ -34,7 +33,7 @@ pub(crate) async fn watch_links(node: Arc<Node>) {
         let topology = Arc::clone(node.view.load().topology());
         let peers = topology.members().iter().chain(topology.leaving()).filter(|peer| peer.id != node.me.id);
         let activity = peers.clone().filter_map(|peer| Some((peer.id, node.peers.known(peer.id)?.activity())));
-        let due = lock(&node.links).begin_round(activity);
+        let due = node.links.machine().begin_round(activity);
 
         let checks = peers.filter(|peer| due.contains(&peer.id)).map(|peer| check(&node, peer, end));
         let broken = join_all(checks).await;
@@ -83,12 +82,12 @@ async fn check(node: &Node, peer: &Member, deadline: Instant) -> Option<(MemberI
 
     let Some(first) = failures.first() else {
         endpoint.set_relay(None);
-        lock(&node.links).checked(peer.id, LinkCheck::Direct);
+        node.links.machine().checked(peer.id, LinkCheck::Direct);
         return None;
     };
     endpoint.set_relay(relay.clone());
     let check = if relay.is_some() { LinkCheck::Relayed } else { LinkCheck::Failed };
-    let state = lock(&node.links).checked(peer.id, check);
+    let state = node.links.machine().checked(peer.id, check);
     match state {
         LinkState::Working => return None,
         LinkState::Unreachable => {}
@@ -100,7 +99,7 @@ async fn check(node: &Node, peer: &Member, deadline: Instant) -> Option<(MemberI
     }
     let link = BrokenLink {
         peer: peer.address.to_string(),
-        since: node.broken_links.load().get(&peer.id).map_or_else(wall_clock, |link| link.since),
+        since: node.links.broken().get(&peer.id).map_or_else(wall_clock, |link| link.since),
         error: first.error.to_string(),
         relay: relay.map(|relay| relay.address.to_string()),
     };
@@ -109,7 +108,7 @@ async fn check(node: &Node, peer: &Member, deadline: Instant) -> Option<(MemberI
 
 /// Publishes the broken links, and logs the changes.
 fn report(node: &Node, broken: BTreeMap<MemberId, BrokenLink>) {
-    let before = node.broken_links.load_full();
+    let before = node.links.broken();
     if *before == broken {
         return;
     }
@@ -125,5 +124,5 @@ fn report(node: &Node, broken: BTreeMap<MemberId, BrokenLink>) {
             log.add(Note::new(Subject::Members, Level::Info, format!("reaches {peer} again"), ""));
         }
     }
-    node.broken_links.store(Arc::new(broken));
+    node.links.set_broken(broken);
 }

@@ -14,7 +14,6 @@ use super::{Departed, Rejoin, addresses, leave_and_free_port};
 use crate::cluster::StartError;
 use crate::cluster::instance::{Instance, LeaveOutcome};
 use crate::node::{DeliveryMessage, GossipExport, GossipMessage, Node, Role, TopicStream};
-use crate::runtime::sync::lock;
 use crate::system::links::{inherit_relays, links_restored};
 use crate::system::provider::SeedNodes;
 use crate::system::storage::access_restored;
@@ -54,7 +53,7 @@ impl Rejoin {
             None => {}
         }
 
-        let mut probation = lock(&member.links).probation();
+        let mut probation = member.links.machine().probation();
         let restored = async {
             match fault {
                 Fault::Storage => {
@@ -69,7 +68,7 @@ impl Rejoin {
             return self.exit_instead(instance, left).await;
         };
 
-        lock(&next.node.links).returned(&probation);
+        next.node.links.machine().returned(&probation);
         let latest = export_gossip(&instance.node).await;
         import_gossip(&next.node, gossip.or(latest));
         instance.node.succeeded_by(&next.node);
@@ -98,7 +97,7 @@ impl Rejoin {
 
 /// The other members, except those that it reaches only through one of them.
 fn client_seeds(member: &Node) -> Vec<Address> {
-    let broken = member.broken_links.load();
+    let broken = member.links.broken();
     let is_relayed = |seed: &Address| broken.values().any(|link| link.relay.is_some() && link.peer == seed.as_str());
     addresses(member).into_iter().filter(|seed| *seed != member.me.address && !is_relayed(seed)).collect()
 }

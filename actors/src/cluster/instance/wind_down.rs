@@ -87,14 +87,14 @@ impl LastHost<'_> {
         node.wind_down.close(orphaned);
 
         let is_orphaned = |grain: &dyn ActivationHandle| node.wind_down.is_closed(&grain.identity().kind);
-        let mut activations = node.activations_where(|grain| is_orphaned(grain) || self.may_call(grain));
+        let mut activations = node.activations.matching(|grain| is_orphaned(grain) || self.may_call(grain));
         for round in 0..MAX_ROUNDS {
             node.wind_down.refuses_topics.store(round >= TOPIC_ROUNDS, Ordering::SeqCst);
             let share = for_round(node.departure.state().next_deadline().since(node.clock.now()));
             let is_complete = timeout(share, self.run_round(&mut activations)).await.is_ok();
             node.wind_down.is_settled.store(false, Ordering::SeqCst);
 
-            activations.extend(node.activations_where(is_orphaned));
+            activations.extend(node.activations.matching(is_orphaned));
             activations.sort_unstable();
             activations.dedup();
             if is_complete && activations.is_empty() {
@@ -108,7 +108,7 @@ impl LastHost<'_> {
         let node = self.node;
         self.parts.placement.send(PlacementMessage::WindDown(activations.clone()));
         while let Some(activation) = activations.last() {
-            wait_until(|| !node.activations.contains_key(activation)).await;
+            wait_until(|| !node.activations.contains(*activation)).await;
             activations.pop();
         }
         self.await_messages().await;

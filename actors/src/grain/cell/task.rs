@@ -78,7 +78,7 @@ impl Cell {
     fn pack_parcel(&self) {
         let was_active = self.lock().activated;
         if was_active
-            && let Some(handle) = self.context.cluster.original_node().activation_handle(self.context.activation)
+            && let Some(handle) = self.context.cluster.original_node().activations.get(self.context.activation)
         {
             handle.pack();
         }

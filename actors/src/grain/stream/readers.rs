@@ -37,10 +37,10 @@ impl Opening {
 }
 
 async fn departure(node: &Arc<Node>, reader: MemberId) {
-    let entry = node.stream_readers.hold(reader, || {
+    let entry = node.streams.readers.hold(reader, || {
         node.runtime.spawn(watch(ClusterContext::new(Arc::clone(node)), reader));
     });
-    node.stream_readers.heard(reader);
+    node.streams.readers.heard(reader);
     entry.gone.cancelled().await;
 }
 
@@ -58,7 +58,7 @@ async fn watch(cluster: ClusterContext, reader: MemberId) {
         }
         is_alive
     };
-    while node.stream_readers.retain(reader, check) {
+    while node.streams.readers.retain(reader, check) {
         if node.departure.during(Activity::Streams, sleep(check_interval(node))).await.is_none() {
             return;
         }

@@ -10,7 +10,7 @@ pub(crate) mod work;
 
 use std::sync::atomic::AtomicU64;
 
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 use self::deaths::Deaths;
 #[cfg(feature = "serde")]
@@ -18,6 +18,7 @@ use self::feed::Feeds;
 use self::handovers::Handovers;
 use self::outbox::Outbox;
 use self::work::PendingWork;
+use crate::call::request_error::RequestError;
 #[cfg(feature = "serde")]
 use crate::runtime::counts::Counts;
 use crate::runtime::hash::ConcurrentMap;
@@ -39,5 +40,15 @@ pub(crate) struct Topics {
     pub(crate) handovers: Handovers,
     /// The hash of the last topology in which all members supported live topics.
     pub(crate) supported_in: AtomicU64,
+    /// The hash of the last topology on which all members were seen to agree.
+    pub(crate) agreed: AtomicU64,
+    /// The queue of each untyped topic to which this node is publishing.
+    pub(crate) publications: ConcurrentMap<String, mpsc::UnboundedSender<Publication>>,
     pub(crate) work: PendingWork,
+}
+
+/// A publication that waits to be sent to its topic.
+pub(crate) struct Publication {
+    pub(crate) batch: Vec<u8>,
+    pub(crate) publisher: oneshot::Sender<Result<gristmill_core::topic::PublishReceipt, RequestError>>,
 }

@@ -1,7 +1,6 @@
 //! Names the work of an activation for the admission controller, and counts the reads that need no turn.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use gristmill_core::request::Failure;
 use gristmill_storage::{Sql, SqlRow, StorageError};
@@ -68,7 +67,7 @@ impl GrainBackend {
     /// Precedes the load of a state. It counts as a load, or all activations of a new member would begin at once.
     pub(crate) async fn check_indexes(&self) -> Result<(), StorageError> {
         let node = self.node();
-        let _permit = (!node.has_checked_indexes.load(Ordering::Acquire)).then(|| self.count_load());
+        let _permit = (!node.checks.has_checked_indexes()).then(|| self.count_load());
         outdate_unknown(node, &self.storage).await
     }
 }

@@ -29,7 +29,7 @@ impl Executor for Arc<Driver> {
         let environment = Environment {
             now: wall_clock(),
             is_alive: &is_alive,
-            last_departure: self.backend.node().last_departure(),
+            last_departure: self.backend.node().view.last_departure(),
             horizon: &|| self.backend.storage.append_horizon(),
         };
         let was_broken = inner.machine.is_broken();

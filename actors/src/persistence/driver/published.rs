@@ -83,7 +83,7 @@ impl Driver {
             None => self.position_in(topic).await?,
         };
         let activated = self.pipeline.lock().machine.activated().unwrap_or_else(wall_clock);
-        let suspect_until = activated.min(self.backend.node().last_departure());
+        let suspect_until = activated.min(self.backend.node().view.last_departure());
         Ok(SubscriberState { position, deferred, suspect_until })
     }
 

@@ -135,10 +135,7 @@ impl Driver {
             if missing == 0 {
                 return true;
             }
-            let available = Arc::clone(&self.backend.node().key_filter_memory);
-            let Ok(permit) = available.try_acquire_many_owned(missing.try_into().unwrap_or(u32::MAX)) else {
-                return false;
-            };
+            let Some(permit) = self.backend.node().memory.reserve_for_key_filter(missing) else { return false };
             match held {
                 Some(held) => held.merge(permit),
                 None => *held = Some(permit),

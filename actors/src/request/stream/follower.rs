@@ -79,7 +79,7 @@ impl Follower {
     async fn back_off(&mut self) {
         let delay = self.backoff.next_delay(random());
         if !delay.is_zero() {
-            let mut views = self.grain.cluster.current_node().view_applied.subscribe();
+            let mut views = self.grain.cluster.current_node().view.changes();
             drop(timeout(delay, views.changed()).await);
         }
     }

@@ -16,7 +16,7 @@ use crate::runtime::timer::deadline_in;
 
 /// Sends heartbeats to a member until the result is dropped. All streams from that member share them.
 pub(super) fn start(node: &Arc<Node>, member: MemberId) -> Arc<SourceNode> {
-    node.stream_sources.hold(member, || {
+    node.streams.sources.hold(member, || {
         let owner = Arc::clone(node);
         let heartbeats = run(Arc::clone(node), member);
         spawn_boxed_on(&node.runtime, async move { owner.departure.during(Activity::Streams, heartbeats).await });
@@ -24,7 +24,7 @@ pub(super) fn start(node: &Arc<Node>, member: MemberId) -> Arc<SourceNode> {
 }
 
 async fn run(node: Arc<Node>, member: MemberId) {
-    while node.stream_sources.retain(member, |_| true) {
+    while node.streams.sources.retain(member, |_| true) {
         let next = deadline_in(HEARTBEAT_INTERVAL);
         if send(&node, member, next).await.is_err() {
             node.telemetry.metrics.failed_sends.add_one();

@@ -156,7 +156,7 @@ fn count_stream(grain: &GrainRef) -> Result<Option<Counted<MemberId>>, RequestEr
     let node = grain.cluster.current_node();
     let limit = node.peers.local().config().window.div_ceil(4) * 3;
     let owner = node.owner(&grain.identity).map(|owner| owner.id).filter(|owner| *owner != node.me.id);
-    owner.map(|owner| node.streams.enter(owner, limit).ok_or(RequestError::Overloaded)).transpose()
+    owner.map(|owner| node.streams.by_member.enter(owner, limit).ok_or(RequestError::Overloaded)).transpose()
 }
 
 /// Postpones the [`redirect`](crate::request::redirect) of the grain.
@@ -165,7 +165,7 @@ fn pin_activation(grain: &GrainRef) -> Option<Counted<u64>> {
     if node.me.kinds.contains(grain.identity.kind.as_str()) {
         return None;
     }
-    node.streamed_grains.enter(grain.hash, usize::MAX)
+    node.streams.by_grain.enter(grain.hash, usize::MAX)
 }
 
 pub(super) fn interrupted(cause: RequestError) -> RequestError {

@@ -89,10 +89,10 @@ impl Health {
 
 pub(crate) fn warnings(node: &Node) -> Vec<String> {
     let view = node.view.load();
-    let other_settings = node.other_settings.load();
-    let mut warnings = node.storage_warnings.load().to_vec();
+    let other_settings = node.checks.other_settings();
+    let mut warnings = node.checks.storage_warnings();
 
-    let outage = node.witness_outage.load_full();
+    let outage = node.witness.outage();
     if let Some(withdrawal) = node.departure.withdrawal() {
         warnings.push(Unhealthy::Withdrawn(withdrawal.explanation()).to_string());
     } else if let Some(reason) = outage {
@@ -104,7 +104,7 @@ pub(crate) fn warnings(node: &Node) -> Vec<String> {
             warnings.push(format!("{}: {differences}", member.address));
         }
     }
-    warnings.extend(node.broken_links.load().values().map(ToString::to_string));
+    warnings.extend(node.links.broken().values().map(ToString::to_string));
     warnings.extend(node.peers.local().certificate_problem());
     warnings
 }

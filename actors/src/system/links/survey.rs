@@ -15,7 +15,6 @@ use crate::call::reserved::{DRAINED, RELAYS, is_marker};
 pub(crate) use crate::call::schema::links::LinksRequest;
 use crate::call::schema::links::LinksResponse;
 use crate::node::{Node, PeerRequest, Role, refuse_unknown};
-use crate::runtime::sync::lock;
 
 pub(crate) fn answer_survey(node: &Node, request: PeerRequest) {
     let Ok(LinksRequest { is_lasting }) = request.decode() else {
@@ -23,7 +22,7 @@ pub(crate) fn answer_survey(node: &Node, request: PeerRequest) {
         return;
     };
     if is_lasting {
-        lock(&node.links).peer_reported_break();
+        node.links.machine().peer_reported_break();
     }
     let LinkReport { broken, is_steady, is_candidate } = own_report(node);
     let broken = broken.into_iter().map(|peer| peer.to_bytes().to_vec().into()).collect();
@@ -32,13 +31,13 @@ pub(crate) fn answer_survey(node: &Node, request: PeerRequest) {
 
 pub(super) async fn withdraw_if_elected(node: &Arc<Node>, deadline: Instant) {
     let topology = Arc::clone(node.view.load().topology());
-    let is_needed = is_serving(node) && lock(&node.links).needs_survey();
+    let is_needed = is_serving(node) && node.links.machine().needs_survey();
     let mut hosts = Vec::new();
     if is_needed {
         let members = topology.members().iter().filter(|member| !member.kinds.contains(DRAINED));
         hosts = join_all(members.map(|member| survey(node, member, deadline))).await;
     }
-    let is_elected = lock(&node.links).surveyed(node.me.id, &hosts);
+    let is_elected = node.links.machine().surveyed(node.me.id, &hosts);
     if is_elected && is_serving(node) {
         let own = own_report(node).broken;
         let peers = hosts.iter().filter(|host| own.contains(&host.id) || host.report.broken.contains(&node.me.id));
@@ -58,7 +57,7 @@ async fn ask(node: &Node, member: &Member, deadline: Instant) -> Option<LinkRepo
     if !member.kinds.contains(RELAYS) {
         return None;
     }
-    let request = LinksRequest { is_lasting: lock(&node.links).is_lasting(member.id) };
+    let request = LinksRequest { is_lasting: node.links.machine().is_lasting(member.id) };
     let asked = node.peers.ask(member, Lane::Control, SystemActor::MemberList, &request, deadline);
     let LinksResponse { broken, is_steady, is_candidate } = asked.await.ok()?;
     let broken = broken.iter().map(|peer| MemberId::try_from(&**peer).ok()).collect::<Option<_>>()?;
@@ -66,12 +65,12 @@ async fn ask(node: &Node, member: &Member, deadline: Instant) -> Option<LinkRepo
 }
 
 fn own_report(node: &Node) -> LinkReport {
-    lock(&node.links).report(is_serving(node))
+    node.links.machine().report(is_serving(node))
 }
 
 /// Whether this node hosts grains, and knows of no other fault or departure.
 fn is_serving(node: &Node) -> bool {
     let stays = node.departure.state().cause().is_none();
-    let is_healthy = node.isolated().is_none() && node.witness_outage.load().is_none();
+    let is_healthy = node.isolated().is_none() && node.witness.outage().is_none();
     node.role == Role::Member && node.hosts() && stays && is_healthy && node.view.load().topology().leaving().is_empty()
 }

@@ -1,5 +1,4 @@
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use fnv::FnvHashMap;
 use gristmill_core::membership::internal::{InternalEffect, InternalEvent, InternalInput, MembershipOut};
@@ -23,7 +22,6 @@ use crate::node::peers::ContactError;
 use crate::node::{Block, MemberInfo, MemberListMessage, Node, NotJoined, PeerRequest, refuse_unknown};
 use crate::runtime::environment::random;
 use crate::runtime::hash::HashSet;
-use crate::runtime::sync::lock;
 use crate::runtime::tasks::{Tasks, spawn_boxed};
 use crate::runtime::timer::Timer;
 use crate::system::links::{LinksRequest, answer_survey};
@@ -103,7 +101,7 @@ impl Actor for MemberListActor {
             }
             MemberListMessage::Witness(outcome) => {
                 state.step(&myself, InternalInput::OperationCompleted(outcome));
-                state.report_outage();
+                state.node.witness.set_outage(state.membership.witness_outage());
             }
             MemberListMessage::Panicked(panic) => return Err(panic.into()),
             MemberListMessage::FromPeer(request) => state.receive(&myself, request),
@@ -145,7 +143,7 @@ impl MemberListState {
     }
 
     fn answer_storage_access(&self, request: PeerRequest) {
-        let has_access = lock(&self.node.storage_access).is_stable(self.node.clock.now());
+        let has_access = self.node.witness.access().is_stable(self.node.clock.now());
         let is_stable =
             has_access && self.membership.phase() == Phase::Up && !self.node.departure.has_stopped_serving();
         request.answer(&wire::StorageAccessResponse { is_stable });
@@ -180,7 +178,7 @@ impl MemberListState {
             return;
         };
         let node = Arc::clone(&self.node);
-        let mut view = self.node.view_applied.subscribe();
+        let mut view = self.node.view.changes();
         spawn_boxed(async move {
             let is_known = || node.view.load().topology().content_hash().get() == known_hash;
             let changed = async { while is_known() && view.changed().await.is_ok() {} };
@@ -199,7 +197,7 @@ impl MemberListState {
     fn step(&mut self, myself: &ActorRef<MemberListMessage>, input: impl Into<InternalInput>) {
         let mut out = std::mem::take(&mut self.out);
         self.membership.handle_internal(self.node.clock.now(), input.into(), &mut out);
-        self.node.is_witness_in_charge.store(self.membership.is_witness_in_charge(), Ordering::SeqCst);
+        self.node.witness.set_in_charge(self.membership.is_witness_in_charge());
 
         for effect in out.drain_effects() {
             self.perform(myself, effect);
@@ -228,16 +226,6 @@ impl MemberListState {
             && let Some(joined) = self.joined.take()
         {
             drop(joined.send(Ok(())));
-        }
-    }
-
-    /// Logs the beginning and the end of an outage of the witness.
-    fn report_outage(&self) {
-        let reason = self.membership.witness_outage();
-        match (self.node.witness_outage.swap(reason.map(|reason| Arc::new(reason.into()))), reason) {
-            (None, Some(reason)) => logging::warn!(reason, "the witness is unavailable"),
-            (Some(_), None) => logging::info!("the witness is available again"),
-            (None, None) | (Some(_), Some(_)) => {}
         }
     }
 
@@ -471,9 +459,8 @@ impl MemberListState {
 
     fn publish_topology(&self, updated: TopologyUpdated) {
         let block = |dead: Quarantine| (dead.member.id, Block { reason: dead.to_string(), until: dead.until });
-        let before = self.node.blocks.swap(Arc::new(self.membership.quarantined().into_iter().map(block).collect()));
-        for member in self.node.blocks.load().keys().filter(|member| !before.contains_key(member)) {
-            self.node.topics.deaths.add(*member);
+        for member in self.node.view.replace_blocks(self.membership.quarantined().into_iter().map(block).collect()) {
+            self.node.topics.deaths.add(member);
         }
         publish(&self.node, updated);
     }

@@ -21,8 +21,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// function does not wait; a missing acknowledgement is reported as [`ClusterEvent::TopologyApplyFailed`].
 pub(super) fn publish(node: &Arc<Node>, updated: TopologyUpdated) {
     let view = Arc::new(Rendezvous::new(Arc::clone(&updated.topology)));
-    node.note_departures(view.topology());
-    let before = node.view.swap(Arc::clone(&view));
+    let before = node.view.replace(Arc::clone(&view));
     for blocked in view.topology().blocked().iter().filter(|member| !before.topology().is_blocked(**member)) {
         node.peers.forget(*blocked, "it is blocked");
     }
@@ -78,7 +77,7 @@ async fn await_acks(node: Arc<Node>, hash: TopologyHash, answers: TopologyAcks) 
         Ok(None) => report(TopologyPart::Placement, TopologyApplyError::Ended),
         Err(_) => report(TopologyPart::Placement, late.clone()),
     }
-    node.view_applied.send_replace(());
+    node.view.notify_change();
 
     for (part, answer) in answers {
         match timeout_at(deadline, answer).await {

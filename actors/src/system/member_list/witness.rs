@@ -1,6 +1,6 @@
 //! The storage operations of [the witness](gristmill_core::membership::witness), for members and for clients.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 
 use gristmill_core::Address;
 use gristmill_core::membership::witness::{Operation, OperationOutcome, Query, QueryStep, Roster, record};
@@ -39,13 +39,12 @@ impl RosterStore {
     pub(super) async fn perform_for(&self, member: &Node, operation: Operation) -> OperationOutcome {
         let is_read = operation == Operation::Load;
         if is_read && self.storage.has_reserved_connection() {
-            member.roster_read_begun.notify_waiters();
+            member.witness.announce_read();
         }
         let outcome = self.perform(operation).await;
         if is_read {
-            let error =
-                if let OperationOutcome::Failed(error) = &outcome { Some(Arc::new(error.clone())) } else { None };
-            member.roster_read_error.store(error);
+            let error = if let OperationOutcome::Failed(error) = &outcome { Some(error.clone()) } else { None };
+            member.witness.set_read_error(error);
         }
         outcome
     }

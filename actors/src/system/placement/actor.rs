@@ -129,7 +129,7 @@ impl PlacementState {
                 return;
             }
             self.expiries.pop_first();
-            if let Some(next) = self.node.activation_handle(activation).and_then(|handle| handle.expire(now)) {
+            if let Some(next) = self.node.activations.get(activation).and_then(|handle| handle.expire(now)) {
                 self.expiries.insert((next.min(now + MAX_EXPIRY_DELAY), activation));
             }
         }
@@ -193,9 +193,9 @@ fn sweep(node: &Arc<Node>, directory: &Arc<Directory>) {
     let directory = Arc::clone(directory);
     spawn_blocking(move || {
         // Copy the keys first: iterating locks shards of the table, which would block deactivations.
-        let activations: Vec<_> = node.activations.iter().map(|handle| *handle.key()).collect();
+        let activations = node.activations.ids();
         for activation in activations {
-            if let Some(handle) = node.activation_handle(activation)
+            if let Some(handle) = node.activations.get(activation)
                 && handle.sweep(node.config.timing.sweep)
             {
                 handle.end(Cause::Idle, Start::Deferred);

@@ -55,7 +55,7 @@ impl BudgetDriver {
     fn check(&self, process: Option<Process>) -> CheckResult {
         let node = &self.node;
         node.memory.reset_growth();
-        let activations = node.activations.iter().map(|handle| (*handle.key(), handle.memory_use())).collect();
+        let activations = node.activations.memory_uses();
 
         // A grain could not be loaded again.
         let is_outage = self.is_outage();
@@ -70,7 +70,7 @@ impl BudgetDriver {
     }
 
     fn reclaim(&self, activation: ActivationId, process: Option<Process>) -> Reclaim {
-        let Some(handle) = self.node.activation_handle(activation) else { return Reclaim::AlreadyDeactivating };
+        let Some(handle) = self.node.activations.get(activation) else { return Reclaim::AlreadyDeactivating };
         let answer = handle.reclaim();
         if answer == Reclaim::Deactivating {
             self.node.telemetry.metrics.memory_deactivations.add_one();

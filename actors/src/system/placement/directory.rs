@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::Poll;
 use std::time::Duration;
@@ -145,7 +144,7 @@ impl Directory {
 
     /// Answers a peer's request for an activation, which is started if there is none.
     pub(super) fn locate_for(&self, node: &Arc<Node>, identity: Arc<ClusterIdentity>, peer: PeerRequest) {
-        if !node.may_activate.load(Ordering::Acquire) {
+        if !node.checks.may_activate() {
             peer.refuse(NotDeliveredReason::NotStarted, "it has not yet acquired ownership of its storage backend");
             return;
         }
@@ -231,7 +230,7 @@ impl Directory {
                 DeferredAction::End(activation, cause) | DeferredAction::EndMove(activation, cause) => {
                     // A cause that prevents turns cannot wait for its batch.
                     if cause.rule().phase >= Phase::LastTurn
-                        && let Some(handle) = node.activation_handle(activation)
+                        && let Some(handle) = node.activations.get(activation)
                     {
                         if matches!(action, DeferredAction::EndMove(..)) {
                             handle.end(Cause::Moved, Start::Deferred);
@@ -268,7 +267,7 @@ impl Directory {
 
     /// Passes on the end of an activation. Returns `false` if a shutdown has abandoned it before.
     fn end(&self, node: &Arc<Node>, activation: ActivationId, input: InternalInput) -> bool {
-        node.activations.remove(&activation);
+        node.activations.remove(activation);
         let mut drains = Vec::new();
         let mut had_slot = false;
         self.with(node, |inner| {
@@ -319,7 +318,7 @@ impl Activator for Directory {
     ) -> (RequestId, oneshot::Receiver<Result<Location, Unresolved>>) {
         let (reply, located) = oneshot::channel();
         let request = node.request_id();
-        if !node.may_activate.load(Ordering::Acquire) {
+        if !node.checks.may_activate() {
             drop(reply.send(Err(Unresolved::NotStarted)));
             return (request, located);
         }
@@ -377,7 +376,7 @@ impl Activator for Directory {
 
     fn deactivate(&self, node: &Arc<Node>, identity: &ClusterIdentity) {
         let Some(activation) = self.find(identity) else { return };
-        if let Some(handle) = node.activation_handle(activation) {
+        if let Some(handle) = node.activations.get(activation) {
             handle.end(Cause::StopRequested, Start::Deferred);
         }
         self.step(node, InternalInput::DeactivateOnRequest(activation));
@@ -421,7 +420,7 @@ impl DirectoryState {
             && let Some(activation) = self.activations.of_identity(&identity)
             && self.activations.drain_reason(activation).is_none()
         {
-            actions.extend(node.activation_handle(activation).map(DeferredAction::Resume));
+            actions.extend(node.activations.get(activation).map(DeferredAction::Resume));
         }
         actions
     }
@@ -492,7 +491,7 @@ impl DirectoryState {
             Effect::Drain(activation, reason) => return Some(DeferredAction::End(activation, Cause::of_drain(reason))),
             Effect::Stop(activation) => {
                 let cause = self.activations.stop_cause();
-                report_forced_stop(node, node.activation_handle(activation)?.identity(), cause);
+                report_forced_stop(node, node.activations.get(activation)?.identity(), cause);
                 return Some(match self.activations.drain_reason(activation) {
                     Some(DeactivationReason::OwnershipMoved) => DeferredAction::EndMove(activation, cause),
                     _ => DeferredAction::End(activation, cause),
@@ -682,7 +681,7 @@ fn drain_in_batches(node: &Arc<Node>, drains: Vec<(ActivationId, Cause)>) {
     let mut drains = drains.into_iter();
     let mut drain_some = move || {
         for (activation, cause) in drains.by_ref().take(DRAIN_BATCH) {
-            if let Some(handle) = node.activation_handle(activation) {
+            if let Some(handle) = node.activations.get(activation) {
                 handle.end(cause, Start::Now);
             }
         }

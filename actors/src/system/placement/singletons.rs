@@ -44,7 +44,7 @@ struct Singleton<'a> {
 
 impl Singleton<'_> {
     async fn keep_active(self) {
-        let mut topologies = self.node.view_applied.subscribe();
+        let mut topologies = self.node.view.changes();
         while !self.node.departure.has_stopped_serving() {
             let owner = self.node.owner(&self.grain);
             let has_moved = |(): &()| self.node.owner(&self.grain) != owner;

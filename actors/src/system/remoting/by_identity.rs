@@ -33,7 +33,7 @@ pub(super) fn receive(node: &Arc<Node>, from: &Peer, request: IncomingRequest) {
     }
 
     let found = locate_at_once(node, Arc::new(grain));
-    let Some((activation, handle)) = found.and_then(|id| Some((id, node.activation_handle(id)?))) else {
+    let Some((activation, handle)) = found.and_then(|id| Some((id, node.activations.get(id)?))) else {
         responder.respond(not_delivered(NotDeliveredReason::NoSuchActivation, ""));
         return;
     };
@@ -48,7 +48,7 @@ pub(super) fn receive(node: &Arc<Node>, from: &Peer, request: IncomingRequest) {
 /// Names the activation of a grain once that has become active, even if it is draining.
 #[inline(never)]
 pub(super) fn answer_if_active(node: &Node, request: IncomingRequest) {
-    let is_active = |id: &ActivationId| node.activation_handle(*id).is_some_and(|it| !it.status().is_activating);
+    let is_active = |id: &ActivationId| node.activations.get(*id).is_some_and(|it| !it.status().is_activating);
     let find = |grain| node.parts()?.directory.find(&grain).filter(is_active);
     request.responder.respond(match request.data.decode().ok().and_then(find) {
         Some(activation) => {

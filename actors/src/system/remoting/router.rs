@@ -68,10 +68,10 @@ impl Handler for Router {
             return;
         }
         match request.target {
-            Target::Activation(activation) => match node.activation_handle(activation) {
+            Target::Activation(activation) => match node.activations.get(activation) {
                 Some(handle) => deliver(&node, &*handle, envelope(request)),
                 None => match Reserved::of(&request.message) {
-                    Some(Reserved::Heartbeat) => node.stream_readers.heard(peer.member),
+                    Some(Reserved::Heartbeat) => node.streams.readers.heard(peer.member),
                     Some(Reserved::ByIdentity) => by_identity::receive(&node, peer, request),
                     Some(Reserved::IsActive) => by_identity::answer_if_active(&node, request),
                     Some(Reserved::Relay) => {
@@ -95,7 +95,7 @@ impl Handler for Router {
         if node.view.load().topology().is_blocked(peer.member) {
             return;
         }
-        if let Some(handle) = node.activation_handle(activation) {
+        if let Some(handle) = node.activations.get(activation) {
             deliver(&node, &*handle, envelope(request));
             return;
         }
@@ -116,7 +116,7 @@ impl Handler for Router {
         if !node.view.load().topology().is_blocked(peer.member) {
             return Ok(());
         }
-        let detail = match node.blocks.load().get(&peer.member) {
+        let detail = match node.view.block_of(peer.member) {
             Some(Block { reason, until }) => {
                 format!("{reason}; for {:.1?} more", until.since(node.clock.now()))
             }

@@ -6,7 +6,6 @@
 //! of that connection counts too, because only it verifies that a server behind the application's pool is the primary.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -22,7 +21,6 @@ use tokio::time::{Instant, sleep_until, timeout};
 use crate::call::reserved::is_marker;
 use crate::node::Node;
 use crate::node::store::Store;
-use crate::runtime::sync::lock;
 use crate::runtime::timer::deadline_in;
 
 /// Runs until the member withdraws.
@@ -46,7 +44,7 @@ pub(crate) async fn access_restored(node: &Node, on_error: impl Fn(String)) {
     loop {
         // It no longer reads the roster. If it cannot, its attempts to join fail.
         match checks.next(Ok(())).await {
-            Ok(()) if lock(&node.storage_access).is_stable(node.clock.now()) => return,
+            Ok(()) if node.witness.access().is_stable(node.clock.now()) => return,
             Ok(()) => {}
             Err(error) => on_error(error),
         }
@@ -55,7 +53,7 @@ pub(crate) async fn access_restored(node: &Node, on_error: impl Fn(String)) {
 
 /// The result of the last read on the reserved connection.
 fn roster_access(node: &Node, storage: &Store) -> Result<(), String> {
-    let error = node.roster_read_error.load_full().filter(|_| storage.has_control_connection());
+    let error = node.witness.read_error().filter(|_| storage.has_control_connection());
     error.map_or(Ok(()), |error| Err(String::clone(&error)))
 }
 
@@ -77,16 +75,15 @@ impl<'a> Checks<'a> {
         sleep_until(self.due).await;
         let node = self.node;
         let began = node.clock.now();
-        let limit = lock(&node.storage_access).timeout();
+        let limit = node.witness.access().timeout();
         let reads = &self.storage.monitor().reads;
         // Usually other reads have succeeded since the last check, and none is needed.
         let result = if reads.successes() == self.successes { read(self.storage, limit).await } else { Ok(()) };
         let before = std::mem::replace(&mut self.successes, reads.successes());
         let has_succeeded = self.successes > before && roster_access.is_ok();
 
-        let mut access = lock(&node.storage_access);
-        access.checked(AccessCheck { began, ended: node.clock.now(), has_succeeded });
-        self.due = node.clock.instant(began + access.interval());
+        node.witness.record_access(AccessCheck { began, ended: node.clock.now(), has_succeeded });
+        self.due = node.clock.instant(began + node.witness.access().interval());
         roster_access.and(result)
     }
 }
@@ -103,11 +100,8 @@ async fn read(storage: &Store, limit: Duration) -> Result<(), String> {
 }
 
 async fn should_withdraw(node: &Node) -> bool {
-    let access = lock(&node.storage_access).clone();
-    if !access.is_lost(node.clock.now())
-        || !node.is_witness_in_charge.load(Ordering::SeqCst)
-        || node.departure.has_stopped_serving()
-    {
+    let access = node.witness.access();
+    if !access.is_lost(node.clock.now()) || !node.witness.is_in_charge() || node.departure.has_stopped_serving() {
         return false;
     }
     let kinds: Vec<_> = node.me.kinds.iter().filter(|kind| !is_marker(kind.as_str())).cloned().collect();

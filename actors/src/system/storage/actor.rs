@@ -1,5 +1,4 @@
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use gristmill_core::ownership::STORAGE_TIMEOUT;
 use gristmill_messages::logging;
@@ -68,7 +67,7 @@ impl Actor for StorageActor {
         let (acquired, checked) = tokio::join!(acquired, configuration::check(&node, &storage));
         checked.map_err(StorageRefusal::Misconfigured)?;
         acquired.map_err(|_| "the storage ownership panicked: see the log")??;
-        node.may_activate.store(true, Ordering::Release);
+        node.checks.confirm_ownership();
 
         let checks = configuration::keep_checking(Arc::clone(&node), storage.clone());
         tasks.spawn("storage configuration check", checks, &myself, StorageMessage::Panicked);

@@ -29,7 +29,7 @@ pub(crate) async fn check(node: &Node, storage: &Store) -> Result<(), String> {
             return Ok(());
         }
     };
-    let before = node.storage_warnings.swap(Arc::clone(&warnings));
+    let before = node.checks.replace_storage_warnings(Arc::clone(&warnings));
     for warning in warnings.iter().filter(|warning| !before.contains(warning)) {
         logging::warn!("{warning}");
     }
@@ -38,7 +38,7 @@ pub(crate) async fn check(node: &Node, storage: &Store) -> Result<(), String> {
 
 /// Tells the backend the number of members. It also does so periodically, since a busy backend adapts in steps.
 pub(super) async fn report_cluster_size(node: Arc<Node>, storage: Store) {
-    let mut changes = node.view_applied.subscribe();
+    let mut changes = node.view.changes();
     loop {
         storage.set_cluster_size(node.view.load().topology().members().len());
         drop(timeout(CHECK_INTERVAL, changes.changed()).await);

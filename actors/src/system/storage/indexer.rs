@@ -57,7 +57,7 @@ impl Indexer {
 
     /// Marks the indexes that another member lacks as outdated. Members of older versions do not do this themselves.
     async fn outdate(&self) {
-        let mut changes = self.node.view_applied.subscribe();
+        let mut changes = self.node.view.changes();
         let mut outdated = BTreeSet::new();
         loop {
             let own = self.node.config.indexes.iter().map(|index| &index.id);
@@ -73,7 +73,7 @@ impl Indexer {
     }
 
     async fn update(&self) {
-        let mut changes = self.node.view_applied.subscribe();
+        let mut changes = self.node.view.changes();
         let mut failed = false;
         loop {
             let updated = self.update_once().await;

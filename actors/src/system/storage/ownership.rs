@@ -2,7 +2,6 @@
 
 use std::future::pending;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -112,7 +111,7 @@ impl OwnershipDriver {
             topology: &topology,
             may_be_dead: node.departure.fenced().is_some() || node.lease.may_be_evicted(now),
             is_isolated: node.isolated().is_some(),
-            has_witness: node.is_witness_in_charge.load(Ordering::Acquire),
+            has_witness: node.witness.is_in_charge(),
         };
         let mut out = Outbox::new();
         self.machine.handle(environment, input, &mut out);
@@ -170,7 +169,7 @@ async fn tick(node: &Node, due: Instant) {
         is_due = tokio::select! {
             biased;
             () = sleep_until(due) => true,
-            () = node.roster_read_begun.notified() => Instant::now() + interval >= due,
+            () = node.witness.next_read() => Instant::now() + interval >= due,
         };
     }
 }

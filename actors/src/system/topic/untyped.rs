@@ -62,7 +62,7 @@ impl ClusterContext {
         loop {
             let view = self.topology();
             let hash = view.hash().get();
-            if node.agreed.load(Ordering::Relaxed) == hash {
+            if node.topics.agreed.load(Ordering::Relaxed) == hash {
                 return;
             }
 
@@ -75,7 +75,7 @@ impl ClusterContext {
             // A member with a different block list may still have the same members.
             let same = [hash, request.known_hash];
             if answers.iter().flatten().all(|topology| same.contains(&topology.topology_hash)) {
-                node.agreed.store(hash, Ordering::Relaxed);
+                node.topics.agreed.store(hash, Ordering::Relaxed);
                 return;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;

@@ -22,7 +22,7 @@ pub(super) async fn is_wake_up_suspect(activation: &Activation) -> bool {
     let row = Jobs::wake_up_row(activation.context.identity());
     let rows = activation.driver.storage().first_rows(row, 1).await;
     rows.is_ok_and(|rows| {
-        Jobs::is_suspect(rows, wall_clock(), activation.context.cluster.original_node().last_departure())
+        Jobs::is_suspect(rows, wall_clock(), activation.context.cluster.original_node().view.last_departure())
     })
 }
 

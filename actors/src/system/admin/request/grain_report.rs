@@ -175,7 +175,7 @@ pub(super) async fn describe_status(node: &Node, grain: &ClusterIdentity) -> Str
 
 async fn status(node: &Node, grain: &ClusterIdentity) -> Option<ActivationStatus> {
     let found = node.parts()?.placement.ask(|reply| PlacementMessage::Find(grain.clone(), reply)).await??;
-    Some(node.activation_handle(found)?.status())
+    Some(node.activations.get(found)?.status())
 }
 
 async fn activation(node: &Node, grain: &ClusterIdentity) -> Option<Activation> {

@@ -36,7 +36,7 @@ impl GossipFixture {
         let node = test_node::of(me, &config);
         let stream = config.events();
         let topology = Arc::new(Topology::new(TopologyVersion::default(), members, vec![]));
-        node.view.store(Arc::new(Rendezvous::new(topology)));
+        node.view.replace(Arc::new(Rendezvous::new(topology)));
         let (actor, _) = Actor::spawn(None, GossipActor, Arc::clone(&node)).await.unwrap();
         let gossip = Inbox::new(actor.clone());
         gossip.send(GossipMessage::Start);
@@ -164,7 +164,7 @@ async fn an_unchanged_topology_keeps_the_consensus() {
     };
     let changes = [one(1), one(1), one(2)];
     for view in changes {
-        fixture.node.view.store(view);
+        fixture.node.view.replace(view);
         assert_eq!(fixture.gossip.ask(GossipMessage::TopologyChanged).await, Some(Ok(())));
         tokio::time::advance(Duration::from_secs(60)).await;
     }

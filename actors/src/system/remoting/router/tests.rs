@@ -111,7 +111,7 @@ async fn a_blocked_member_reaches_only_the_member_list() {
         assert!(!is_refused(target).await, "{target:?}");
     }
     let topology = Topology::new(TopologyVersion::new(1), vec![node.me.clone()], vec![peer]);
-    node.view.store(Arc::new(Rendezvous::new(Arc::new(topology))));
+    node.view.replace(Arc::new(Rendezvous::new(Arc::new(topology))));
     for target in targets {
         assert!(is_refused(target).await, "{target:?}");
     }
@@ -145,9 +145,9 @@ async fn blocked_member_gets_the_reason_and_duration() {
     assert_eq!(router.admit(&peer), Ok(()));
     let until = node.clock.now() + Duration::from_secs(60);
     let block = Block { reason: "it did not answer probes".into(), until };
-    node.blocks.store(Arc::new([(peer.member, block)].into()));
+    node.view.replace_blocks([(peer.member, block)].into());
     let topology = Topology::new(TopologyVersion::new(1), vec![], vec![peer.member]);
-    node.view.store(Arc::new(Rendezvous::new(Arc::new(topology))));
+    node.view.replace(Arc::new(Rendezvous::new(Arc::new(topology))));
     let refusal = router.admit(&peer).unwrap_err();
     assert_eq!(refusal.kind, RefusalKind::Blocked);
     assert!(refusal.detail.starts_with("it did not answer probes; for "), "{refusal}");

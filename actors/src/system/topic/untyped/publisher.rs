@@ -18,8 +18,9 @@ use tokio::task::unconstrained;
 use crate::call::request_error::RequestError;
 use crate::call::reserved::TOPIC_KIND;
 use crate::call::{ErrorCode, Running};
+use crate::node::Node;
 use crate::node::context::ClusterContext;
-use crate::node::{Node, Publication};
+use crate::node::topics::Publication;
 use crate::request::GrainRef;
 use crate::runtime::boxed::SyncFuture;
 
@@ -64,7 +65,7 @@ fn enqueue(
     batch: Vec<u8>,
 ) -> Result<oneshot::Receiver<Result<PublishReceipt, RequestError>>, RequestError> {
     let (publisher, receipt) = oneshot::channel();
-    let queue = match node.publications.entry(topic) {
+    let queue = match node.topics.publications.entry(topic) {
         dashmap::Entry::Occupied(queue) => queue.into_ref(),
         dashmap::Entry::Vacant(place) => {
             let (queue, waiting) = mpsc::unbounded_channel();
@@ -81,7 +82,7 @@ async fn send_all(node: Arc<Node>, name: String, mut queue: mpsc::UnboundedRecei
     let topic = ClusterContext::new(Arc::clone(&node)).grain((TOPIC_KIND, &*name));
     let mut waiting = Vec::new();
     let mut in_flight = FuturesUnordered::new();
-    while !in_flight.is_empty() || node.publications.remove_if(&name, |_, _| queue.is_empty()).is_none() {
+    while !in_flight.is_empty() || node.topics.publications.remove_if(&name, |_, _| queue.is_empty()).is_none() {
         tokio::select! {
             biased;
             // It polls new calls in the order in which they were added.

@@ -204,7 +204,7 @@ async fn deliver_to_owner(here: &Node, grain: &ClusterIdentity, mut request: Del
         }
         request.batch.drain(..accepted.count.min(request.batch.len()));
 
-        let mut view = here.view_applied.subscribe();
+        let mut view = here.view.changes();
         drop(timeout(NEXT_OWNER_TIMEOUT, view.wait_for(|()| owner() != Some(asked))).await);
         if owner() == Some(asked) {
             break;

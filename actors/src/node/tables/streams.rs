@@ -1,4 +1,4 @@
-//! The nodes at the other end of this node's streams. Each has one task, which lasts while a stream holds its entry.
+//! The streams of this node, and the nodes at their other end.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -7,9 +7,20 @@ use gristmill_core::stream::Liveness;
 use gristmill_messages::MemberId;
 use tokio_util::sync::CancellationToken;
 
+use crate::runtime::counts::Counts;
 use crate::runtime::sync::lock;
 
-/// What the streams of each peer share.
+#[derive(Default)]
+pub(crate) struct Streams {
+    /// Those that this node reads from each member, and those that it serves under its own id.
+    pub(crate) by_member: Counts<MemberId>,
+    /// Those that it reads from kinds that it does not host, by the hash of their grain.
+    pub(crate) by_grain: Counts<u64>,
+    pub(crate) readers: StreamPeers<ReaderNode>,
+    pub(crate) sources: StreamPeers<SourceNode>,
+}
+
+/// What the streams of each peer share. Each peer has one task, which lasts while a stream holds its entry.
 #[derive(Debug, Default)]
 pub(crate) struct StreamPeers<T>(Mutex<BTreeMap<MemberId, Arc<T>>>);
 

@@ -1,0 +1,62 @@
+//! The results of a node's checks of its storage backend, and of the settings of its peers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use arc_swap::ArcSwap;
+use gristmill_messages::MemberId;
+
+/// The members whose settings differ from this node's, with the differences.
+type OtherSettings = BTreeMap<MemberId, String>;
+
+#[derive(Default)]
+pub(crate) struct Checks {
+    may_activate: AtomicBool,
+    has_checked_indexes: AtomicBool,
+    storage_warnings: ArcSwap<Vec<String>>,
+    other_settings: ArcSwap<OtherSettings>,
+}
+
+impl Checks {
+    pub(in crate::node) fn new(has_storage: bool) -> Self {
+        Self { may_activate: AtomicBool::new(!has_storage), ..Self::default() }
+    }
+
+    /// Whether this node may activate grains. False until its cluster is known to own the storage backend.
+    pub(crate) fn may_activate(&self) -> bool {
+        self.may_activate.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn confirm_ownership(&self) {
+        self.may_activate.store(true, Ordering::Release);
+    }
+
+    /// Whether this node has marked the indexes that it lacks as outdated. It must do so before loading any state.
+    pub(crate) fn has_checked_indexes(&self) -> bool {
+        self.has_checked_indexes.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn confirm_indexes(&self) {
+        self.has_checked_indexes.store(true, Ordering::Release);
+    }
+
+    /// The warnings of the last [`check_configuration`](crate::GrainStorage::check_configuration).
+    pub(crate) fn storage_warnings(&self) -> Vec<String> {
+        self.storage_warnings.load().to_vec()
+    }
+
+    /// Returns the previous ones.
+    pub(crate) fn replace_storage_warnings(&self, warnings: Arc<Vec<String>>) -> Arc<Vec<String>> {
+        self.storage_warnings.swap(warnings)
+    }
+
+    pub(crate) fn other_settings(&self) -> Arc<OtherSettings> {
+        self.other_settings.load_full()
+    }
+
+    /// Returns the previous ones.
+    pub(crate) fn replace_other_settings(&self, others: Arc<OtherSettings>) -> Arc<OtherSettings> {
+        self.other_settings.swap(others)
+    }
+}

@@ -1,0 +1,85 @@
+//! The topology as this node knows it. Only the member list writes it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use arc_swap::{ArcSwap, Guard};
+use gristmill_core::placement::Rendezvous;
+use gristmill_core::{Member, Timestamp};
+use gristmill_messages::MemberId;
+use gristmill_transport::watch;
+
+use crate::runtime::clock::wall_clock;
+
+pub(crate) struct View {
+    /// Replaced atomically, so that all components agree on the owners.
+    current: ArcSwap<Rendezvous>,
+    applied: watch::Sender<()>,
+    blocks: ArcSwap<BTreeMap<MemberId, Block>>,
+    last_departure: AtomicU64,
+}
+
+/// The reason and expiry of a block, as reported to the blocked member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Block {
+    pub(crate) reason: String,
+    pub(crate) until: Timestamp,
+}
+
+impl View {
+    pub(in crate::node) fn new() -> Self {
+        Self {
+            current: ArcSwap::default(),
+            applied: watch::Sender::default(),
+            blocks: ArcSwap::default(),
+            last_departure: AtomicU64::new(wall_clock()),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn load(&self) -> Guard<Arc<Rendezvous>> {
+        self.current.load()
+    }
+
+    pub(crate) fn load_full(&self) -> Arc<Rendezvous> {
+        self.current.load_full()
+    }
+
+    /// Returns the previous view.
+    pub(crate) fn replace(&self, next: Arc<Rendezvous>) -> Arc<Rendezvous> {
+        let view = self.load_full();
+        let current = view.topology();
+        let has_gone = |member: &Member| next.topology().member(member.id).is_none();
+        // A member may also have crashed while this one was joining.
+        if current.members().is_empty() || current.members().iter().chain(current.leaving()).any(has_gone) {
+            self.last_departure.store(wall_clock(), Ordering::Relaxed);
+        }
+        self.current.swap(next)
+    }
+
+    /// Signals when placement has applied a new view, and when the next node instance has started.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.applied.subscribe()
+    }
+
+    pub(crate) fn notify_change(&self) {
+        self.applied.send_replace(());
+    }
+
+    /// See [`Environment::last_departure`](gristmill_core::transaction::Environment::last_departure).
+    pub(crate) fn last_departure(&self) -> u64 {
+        self.last_departure.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn block_of(&self, member: MemberId) -> Option<Block> {
+        self.blocks.load().get(&member).cloned()
+    }
+
+    /// Call it before the view lists these members as blocked. Returns those that are new.
+    pub(crate) fn replace_blocks(&self, blocks: BTreeMap<MemberId, Block>) -> Vec<MemberId> {
+        let blocks = Arc::new(blocks);
+        let before = self.blocks.swap(Arc::clone(&blocks));
+        blocks.keys().copied().filter(|member| !before.contains_key(member)).collect()
+    }
+}
