@@ -35,7 +35,7 @@ impl de::Error for Error {
 }
 
 pub(super) fn decode<T: DeserializeOwned>(root: &Node<'_>) -> Result<T, Error> {
-    T::deserialize(Part { json: root.value, children: &root.children, is_key: false, root: root.address() })
+    T::deserialize(Subtree { json: root.value, children: &root.children, is_key: false, root: root.address() })
 }
 
 /// Parses a number if serde_json writes an `f64` or an `f32` that way. Any other would lose digits.
@@ -49,7 +49,7 @@ fn float(json: &str) -> Option<f64> {
 }
 
 #[derive(Clone, Copy)]
-struct Part<'a> {
+struct Subtree<'a> {
     json: &'a str,
     children: &'a [Node<'a>],
     is_key: bool,
@@ -57,7 +57,7 @@ struct Part<'a> {
     root: usize,
 }
 
-impl<'a> Part<'a> {
+impl<'a> Subtree<'a> {
     fn value_of(self, node: &'a Node<'a>) -> Self {
         Self { json: node.value, children: &node.children, ..self }
     }
@@ -107,7 +107,7 @@ macro_rules! scalars {
     )*};
 }
 
-impl<'de> Deserializer<'de> for Part<'de> {
+impl<'de> Deserializer<'de> for Subtree<'de> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -182,7 +182,7 @@ impl<'de> Deserializer<'de> for Part<'de> {
     }
 }
 
-impl<'de> IntoDeserializer<'de, Error> for Part<'de> {
+impl<'de> IntoDeserializer<'de, Error> for Subtree<'de> {
     type Deserializer = Self;
 
     fn into_deserializer(self) -> Self {

@@ -19,14 +19,14 @@ const MAX_FIELDS: usize = 64;
 pub(super) struct Parts {
     /// The keys of the top-level fields that are lists or maps.
     collections: BTreeSet<String>,
-    parts: Vec<Arc<Part>>,
+    parts: Vec<Arc<RetainedPart>>,
     /// The JSON of the previous state.
     previous: Bytes,
 }
 
 /// A part, or all elements of a list that are equal for this version.
 #[derive(Default)]
-struct Part {
+struct RetainedPart {
     /// The key of its list or map, if it has one.
     collection: String,
     /// Its key and value, as this version writes them.
@@ -59,7 +59,8 @@ impl Parts {
 
         let mut parts = BTreeMap::new();
         for (collection, (stored, own)) in candidates {
-            let new = || Part { collection: collection.into(), own: own.text.into(), ..Part::default() };
+            let new =
+                || RetainedPart { collection: collection.into(), own: own.text.into(), ..RetainedPart::default() };
             let part = parts.entry((collection, own.text)).or_insert_with(new);
             if can_stand_for(stored, own, &fields) {
                 part.stored.push(stored.value.into());
