@@ -127,6 +127,7 @@ pub struct GrainRef {
     /// If `None`, the timeout is inherited or the default.
     timeout: Option<Duration>,
     idempotent: bool,
+    has_short_backoff: bool,
     /// The idempotency key.
     key: Option<SmolStr>,
     /// The [trace context](w3c). If empty, it is inherited.
@@ -174,6 +175,7 @@ impl GrainRef {
             slot: AtomicUsize::new(usize::MAX),
             timeout: None,
             idempotent: false,
+            has_short_backoff: false,
             key: None,
             trace: SmolStr::default(),
             metadata: Values::default(),
@@ -349,6 +351,12 @@ impl GrainRef {
     #[cfg(feature = "serde")]
     pub(crate) fn without_idempotency_scope(mut self) -> Self {
         self.metadata.clear_idempotency_scope();
+        self
+    }
+
+    /// Doubles the backoff between attempts only once. It is for the few calls that many messages wait for.
+    pub(crate) const fn with_short_backoff(mut self) -> Self {
+        self.has_short_backoff = true;
         self
     }
 

@@ -12,9 +12,6 @@ pub(crate) const BACKGROUND_LOOKUP: &str = "+background";
 /// The kind of the grains that implement topics.
 pub(crate) const TOPIC_KIND: &str = "topic";
 
-/// Precedes the name of a typed topic in that of its grain of [`TOPIC_KIND`].
-pub(crate) const LIVE_TOPIC_PREFIX: &str = "gristmill/typed/";
-
 /// The kind of the topics whose subscribers and messages are stored.
 pub(crate) const STORED_TOPIC_KIND: &str = gristmill_core::transaction::STORED_TOPIC_KIND;
 

@@ -140,6 +140,8 @@ tokio::task_local! {
 }
 
 impl RefusedKey {
+    /// Whether this refusal has caused a failure. The user's code converts it with `GrainError::internal` or `anyhow`,
+    /// which keep only its text. "Retrying a stored refusal" in `docs/semantics/transactions.md` promises this rule.
     pub(crate) fn is_quoted_in(&self, error: &str) -> bool {
         !self.message.is_empty() && error.contains(&self.message)
     }

@@ -12,7 +12,7 @@ use super::error::{AttemptError, is_full_mailbox};
 use super::message::Expect;
 use super::send_queue::{QueueReason, Ticket};
 use super::{GrainRef, RequestError, Undelivered};
-use crate::call::reserved::{LIVE_TOPIC_PREFIX, TOPIC_KIND, is_reserved, is_reserved_name};
+use crate::call::reserved::{is_reserved, is_reserved_name};
 use crate::call::{ErrorCode, Reply, Reserved, Running};
 use crate::node::{Dequeued, Dispatched, Node, Pid, PlacementMessage, Retries, TimedOutCall};
 use crate::runtime::environment::random;
@@ -127,8 +127,7 @@ impl Attempts<'_> {
     pub(super) fn retries(&self) -> Retries {
         let node = self.grain.cluster.current_node();
         let mut policy = node.config.timing.retry;
-        // A node has few calls to a live topic, and all its messages wait for them.
-        if self.grain.identity.kind == TOPIC_KIND && self.grain.identity.identity.starts_with(LIVE_TOPIC_PREFIX) {
+        if self.grain.has_short_backoff {
             policy.max = policy.max.min(policy.min.saturating_mul(2));
         }
         let request = Request::new(node.clock.at(self.deadline), policy, self.idempotent);

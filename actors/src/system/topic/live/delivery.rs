@@ -47,7 +47,7 @@ async fn deliver(cluster: &ClusterContext, topic: &str, delivery: &Delivery) {
         sleep(backoff).await;
     }
 
-    let grain = cluster.grain(protocol::grain(topic)).idempotent().deadline(DELIVERY_TIMEOUT);
+    let grain = protocol::reference(cluster, topic).idempotent().deadline(DELIVERY_TIMEOUT);
     if let Err(error) = grain.request_encoded(REPORT, report.encode_to_vec().into()).await {
         logging::debug!(topic, %error, "failed to report a delivery to its topic");
     }

@@ -50,7 +50,7 @@ struct WakeListener {
 
 impl FeedTask {
     pub(super) fn new(node: Arc<Node>, topic: &str, feed: Arc<Feed>) -> Self {
-        let grain = ClusterContext::new(Arc::clone(&node)).grain(protocol::grain(topic)).idempotent();
+        let grain = protocol::reference(&ClusterContext::new(Arc::clone(&node)), topic).idempotent();
         let read = Read { reader: random(), ..Read::default() };
         let sink = Sink { cluster: grain.cluster().clone(), topic: topic.into(), feed };
         Self { node, grain, sink, read, fallback: Fallback::default() }

@@ -7,8 +7,13 @@ use gristmill_core::topic::live::Context;
 use gristmill_messages::ClusterIdentity;
 use prost::Message;
 
-use crate::call::reserved::{LIVE_TOPIC_PREFIX, TOPIC_KIND};
+use crate::call::reserved::TOPIC_KIND;
 use crate::call::{ErrorCode, GrainError};
+use crate::node::context::ClusterContext;
+use crate::request::GrainRef;
+
+/// Precedes the name of a typed topic in that of its grain of [`TOPIC_KIND`].
+const LIVE_TOPIC_PREFIX: &str = "gristmill/typed/";
 
 /// Takes a `Batch`, and returns the number of messages that it has dropped.
 pub(super) const PUBLISH: &str = "publish";
@@ -28,6 +33,11 @@ pub(super) const DELETED: &str = "deleted";
 /// The grain of the live topic with this name.
 pub(crate) fn grain(topic: &str) -> ClusterIdentity {
     ClusterIdentity::new(TOPIC_KIND, format!("{LIVE_TOPIC_PREFIX}{topic}"))
+}
+
+/// A node has few calls to a live topic, and all its messages wait for them.
+pub(super) fn reference(cluster: &ClusterContext, topic: &str) -> GrainRef {
+    cluster.grain(grain(topic)).with_short_backoff()
 }
 
 /// The name of a live topic, if this is the grain of one.

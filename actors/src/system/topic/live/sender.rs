@@ -27,11 +27,7 @@ pub(crate) struct Sender {
 
 impl Sender {
     pub(crate) fn new(cluster: &ClusterContext, topic: &str) -> Self {
-        Self {
-            grain: cluster.grain(protocol::grain(topic)),
-            publisher: Publisher::new(random()),
-            registered_until: None,
-        }
+        Self { grain: protocol::reference(cluster, topic), publisher: Publisher::new(random()), registered_until: None }
     }
 
     /// Sends the messages that follow those that the publisher has [passed](Publisher::advance). Returns the number of

@@ -45,7 +45,7 @@ pub(crate) fn confirm(cluster: &ClusterContext, topic: &str, change: Subscriptio
 
 #[cfg(feature = "serde")]
 pub(crate) async fn remove(cluster: &ClusterContext, topic: &str, grain: &ClusterIdentity) -> Result<(), RequestError> {
-    let topic = cluster.grain(protocol::grain(topic)).idempotent();
+    let topic = protocol::reference(cluster, topic).idempotent();
     topic.request_encoded(protocol::REMOVE, grain.encode_to_vec().into()).await.map(drop)
 }
 
@@ -64,7 +64,7 @@ pub(super) async fn load(cluster: ClusterContext, topic: String) -> Option<Vec<S
 }
 
 fn notify(cluster: &ClusterContext, topic: &str, method: &'static str, request: &impl Message) -> JoinHandle<()> {
-    let topic = cluster.grain(protocol::grain(topic)).idempotent().deadline(NOTIFICATION_TIMEOUT);
+    let topic = protocol::reference(cluster, topic).idempotent().deadline(NOTIFICATION_TIMEOUT);
     let request = request.encode_to_vec().into();
     cluster.current_node().runtime.spawn(async move {
         let node = topic.cluster().original_node();
