@@ -23,6 +23,7 @@
 
 #[cfg(test)]
 mod tests;
+pub mod wind_down;
 
 use alloc::vec::Vec;
 use core::time::Duration;

@@ -15,5 +15,5 @@ pub(crate) use self::actor::PlacementActor;
 pub(crate) use self::budget::enforce_memory_budget;
 pub(crate) use self::directory::Directory;
 pub(crate) use self::pid_cache::PidCacheActor;
-pub(crate) use self::shutdown_status::{ShutdownStatus, ask_shutdown_status};
+pub(crate) use self::shutdown_status::ask_shutdown_status;
 pub(crate) use self::singletons::keep_singletons_active;

@@ -1,7 +1,6 @@
 //! Does the work of each stage of a [departure](gristmill_core::departure), which decides their order and their times.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use gristmill_core::KindName;
@@ -100,7 +99,6 @@ impl Instance {
             Stage::AwaitingSubscribers => wait_until(|| !topics.has_messages() || !is_last_host_of_topics()).await,
             Stage::WindingDown => LastHost { node, parts, kinds: &self.config.kinds }.wind_down(orphaned.clone()).await,
             Stage::Leaving => {
-                node.wind_down.is_settled.store(false, Ordering::SeqCst);
                 parts.member_list.send(MemberListMessage::Leave);
                 parts.delivery.ask(DeliveryMessage::Close).await;
             }

@@ -3,10 +3,10 @@
 //! Once that member is leaving, the kind cannot be called. So it deactivates its grains while it still owns them. Their
 //! calls activate other grains, which it deactivates in the next round.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
+use gristmill_core::departure::wind_down::ShutdownStatus;
 use gristmill_core::grace::{SURVEY_TIMEOUT, for_round};
 use gristmill_core::{KindName, Member};
 use gristmill_messages::ActivationId;
@@ -18,13 +18,7 @@ use crate::call::reserved::{TOPIC_KIND, is_reserved};
 use crate::grain::Kind;
 use crate::node::{Node, Parts, PlacementMessage, Role};
 use crate::runtime::timer::deadline_in;
-use crate::system::placement::{ShutdownStatus, ask_shutdown_status};
-
-/// Hooks may activate each other's grains without end.
-const MAX_ROUNDS: u32 = 8;
-
-/// The rounds in which topics may activate their subscribers. Their publishers may never stop.
-const TOPIC_ROUNDS: u32 = MAX_ROUNDS / 2;
+use crate::system::placement::ask_shutdown_status;
 
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -88,16 +82,15 @@ impl LastHost<'_> {
 
         let is_orphaned = |grain: &dyn ActivationHandle| node.wind_down.is_closed(&grain.identity().kind);
         let mut activations = node.activations.matching(|grain| is_orphaned(grain) || self.may_call(grain));
-        for round in 0..MAX_ROUNDS {
-            node.wind_down.refuses_topics.store(round >= TOPIC_ROUNDS, Ordering::SeqCst);
+        loop {
             let share = for_round(node.departure.state().next_deadline().since(node.clock.now()));
             let is_complete = timeout(share, self.run_round(&mut activations)).await.is_ok();
-            node.wind_down.is_settled.store(false, Ordering::SeqCst);
 
             activations.extend(node.activations.matching(is_orphaned));
             activations.sort_unstable();
             activations.dedup();
-            if is_complete && activations.is_empty() {
+            let has_work_left = !is_complete || !activations.is_empty();
+            if !node.wind_down.rounds().end_round(has_work_left) {
                 break;
             }
         }
@@ -113,7 +106,7 @@ impl LastHost<'_> {
         }
         self.await_messages().await;
 
-        node.wind_down.is_settled.store(true, Ordering::SeqCst);
+        node.wind_down.rounds().settle();
         for peer in peers(node) {
             self.await_peer(&peer).await;
         }
@@ -122,7 +115,7 @@ impl LastHost<'_> {
 
     async fn await_messages(&self) {
         let Node { backlog, topics, wind_down, .. } = self.node;
-        let has_publications = || topics.work.has_messages() && !wind_down.refuses_topics.load(Ordering::SeqCst);
+        let has_publications = || topics.work.has_messages() && wind_down.rounds().admits_topics();
         wait_until(|| backlog.is_empty() && !has_publications()).await;
     }
 

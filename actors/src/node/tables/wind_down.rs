@@ -3,10 +3,10 @@
 //! Grains may, so that their last turns and hooks succeed. Other callers would keep the grains active for ever.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, OnceLock};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use gristmill_core::KindName;
+use gristmill_core::departure::wind_down::Rounds;
 use gristmill_messages::MemberId;
 
 use crate::call::Running;
@@ -40,12 +40,14 @@ pub(crate) struct WindDown {
     closed_kinds: OnceLock<Vec<KindName>>,
     /// The other members that are known to shut down. It grows only while this one does.
     stopping_peers: Mutex<BTreeSet<MemberId>>,
-    pub(crate) refuses_topics: AtomicBool,
-    /// No grain that the shutdown has deactivated is still running, so no other member has to stay for its calls.
-    pub(crate) is_settled: AtomicBool,
+    rounds: Mutex<Rounds>,
 }
 
 impl WindDown {
+    pub(crate) fn rounds(&self) -> MutexGuard<'_, Rounds> {
+        lock(&self.rounds)
+    }
+
     pub(crate) fn close(&self, kinds: Vec<KindName>) {
         self.closed_kinds.get_or_init(|| kinds);
     }
@@ -58,7 +60,7 @@ impl WindDown {
     pub(crate) fn admits_caller(&self) -> bool {
         match CALLER.try_with(|caller| *caller) {
             Ok(InternalCaller::HostedActor) => true,
-            Ok(InternalCaller::Topic) => !self.refuses_topics.load(Ordering::SeqCst),
+            Ok(InternalCaller::Topic) => self.rounds().admits_topics(),
             Err(_) => Running::is_grain(),
         }
     }

@@ -19,8 +19,8 @@ use crate::system::admin::request as admin_request;
 use crate::system::admin::request::AdminRequest;
 use crate::system::admin::timeouts::log_timeout;
 use crate::system::placement::Directory;
-use crate::system::placement::protocol::DrainRequest;
-use crate::system::placement::shutdown_status::{STATUS_QUERY, answer_shutdown_status};
+use crate::system::placement::protocol::{DrainQuery, DrainRequest};
+use crate::system::placement::shutdown_status::answer_shutdown_status;
 use crate::system::placement::transfer::FetchRequest;
 
 /// The longest time for which an expiry entry may outlive its activation.
@@ -170,9 +170,11 @@ fn receive(node: &Arc<Node>, directory: &Directory, request: PeerRequest) {
             Err(_) => refuse_unknown(node, request),
         }
     } else if request.is::<DrainRequest>() {
-        match request.decode::<DrainRequest>().map(|request| ActivationId::try_from(request.activation)) {
-            Ok(Ok(query)) if !request.is_client && query.get() == STATUS_QUERY => answer_shutdown_status(node, request),
-            Ok(Ok(activation)) if !request.is_client => directory.expedite_for(node, request, activation),
+        match request.decode().map(DrainRequest::read) {
+            Ok(Some(DrainQuery::ShutdownStatus)) if !request.is_client => answer_shutdown_status(node, request),
+            Ok(Some(DrainQuery::Expedite(activation))) if !request.is_client => {
+                directory.expedite_for(node, request, activation)
+            }
             Ok(_) | Err(_) => refuse_unknown(node, request),
         }
     } else if request.is::<FetchRequest>() {

@@ -16,6 +16,25 @@ pub(super) struct Deactivation {
     pub(super) reason: DeactivationReason,
 }
 
+/// What a [`DrainRequest`] asks for.
+pub(super) enum DrainQuery {
+    Expedite(ActivationId),
+    ShutdownStatus,
+}
+
+impl DrainRequest {
+    /// No activation has this id. Version 0.1.3 answers like a member that stays.
+    pub(super) const SHUTDOWN_STATUS: Self = Self { activation: u64::MAX };
+
+    /// `None` if it is malformed.
+    pub(super) fn read(self) -> Option<DrainQuery> {
+        if self == Self::SHUTDOWN_STATUS {
+            return Some(DrainQuery::ShutdownStatus);
+        }
+        self.activation.try_into().ok().map(DrainQuery::Expedite)
+    }
+}
+
 impl Deactivation {
     /// An upper bound of its size in [`Deactivations`].
     pub(super) fn max_encoded_len(&self) -> usize {
