@@ -19,7 +19,7 @@ use crate::node::{BacklogEntry, Node, Pid};
 use crate::runtime::environment::random;
 use crate::runtime::tasks::spawn_boxed_on;
 use crate::runtime::timer::deadline_after;
-use crate::telemetry::warn_throttled;
+use crate::telemetry::losses::MessageLoss;
 
 /// Starts a task that delivers the backlog of a grain, unless one is running or the backlog is empty.
 pub(crate) fn serve_backlog(node: &Arc<Node>, grain: &Arc<ClusterIdentity>) {
@@ -173,10 +173,6 @@ impl Redelivery {
     }
 
     fn report(&self, lost: usize, why: &RequestError) {
-        if lost > 0 {
-            self.node.telemetry.metrics.lost_messages.add(lost as u64);
-            let grain = &self.grain.identity;
-            warn_throttled!(self.node, %grain, messages = lost, %why, "one-way messages were lost");
-        }
+        self.node.telemetry.report_lost_messages(MessageLoss::OneWay { grain: &self.grain.identity }, lost as u64, why);
     }
 }

@@ -1,4 +1,5 @@
-//! Reports what a running node has lost. The log line, the metric, the problem and the alert follow from the [`Loss`].
+//! Reports what a running node has lost. The log line, the metric, the problem and the alert follow from the [`Loss`]
+//! or the [`MessageLoss`]. No other code adds to these metrics.
 
 mod tally;
 
@@ -24,6 +25,29 @@ pub(crate) enum Loss {
     SkippedHook,
     /// A skipped hook whose cause has its own warning.
     HookAfterPanic,
+}
+
+/// Where messages that are delivered at most once were lost.
+#[derive(Clone, Copy)]
+pub(crate) enum MessageLoss<'a> {
+    OneWay {
+        grain: &'a ClusterIdentity,
+    },
+    /// On their way to the topic.
+    Publication {
+        topic: &'a str,
+    },
+    /// With the topic's memory.
+    Handover {
+        topic: &'a str,
+    },
+    Subscriber {
+        topic: &'a str,
+        subscriber: &'a dyn Display,
+    },
+    Stream {
+        topic: &'a str,
+    },
 }
 
 /// How a loss is logged.
@@ -57,6 +81,39 @@ impl Loss {
             Self::FailedHook => (Deactivations, Warning, "on_deactivate failed"),
             Self::HookAfterPanic => (Deactivations, Debug, "on_deactivate was skipped"),
             Self::SkippedHook => (Deactivations, ThrottledWarning, "on_deactivate was skipped"),
+        }
+    }
+}
+
+impl MessageLoss<'_> {
+    const fn metric(self) -> LossMetric {
+        match self {
+            Self::OneWay { .. } => LossMetric::Messages,
+            Self::Publication { .. } | Self::Handover { .. } | Self::Subscriber { .. } | Self::Stream { .. } => {
+                LossMetric::TopicMessages
+            }
+        }
+    }
+
+    fn log(self, count: u64, cause: &dyn Display) {
+        match self {
+            Self::OneWay { grain } => {
+                logging::warn!(%grain, messages = count, why = %cause, "one-way messages were lost");
+            }
+            Self::Publication { topic } => {
+                logging::warn!(topic, count, error = %cause, "messages may not have reached their topic");
+            }
+            Self::Handover { topic } => {
+                logging::warn!(topic, undelivered = count, "{cause}, so its grains miss messages");
+            }
+            Self::Subscriber { topic, subscriber } => {
+                let subscriber = subscriber.to_string();
+                let error = cause.to_string();
+                logging::warn!(topic, subscriber, error, count, "a subscriber has missed messages of a topic");
+            }
+            Self::Stream { topic } => {
+                logging::warn!(topic, count, cause = cause.to_string(), "a stream may have missed messages of a topic");
+            }
         }
     }
 }
@@ -190,6 +247,17 @@ impl Telemetry {
         if matches!(loss, Loss::UnsavedState | Loss::MovedState) {
             observer::state_lost(identity, message, cause);
             self.failure(identity, "", Outcome::Failed, &format_args!("{message}: {cause}"));
+        }
+    }
+
+    /// Does nothing if `count` is 0.
+    pub(crate) fn report_lost_messages(&self, loss: MessageLoss<'_>, count: u64, cause: &dyn Display) {
+        if count == 0 {
+            return;
+        }
+        loss.metric().counter(&self.metrics).add(count);
+        if self.warnings.admit() {
+            loss.log(count, cause);
         }
     }
 }

@@ -20,8 +20,8 @@ use crate::node::{
 use crate::request::{reject_or_flush, serve_backlog};
 use crate::runtime::tasks::spawn_boxed_on;
 use crate::runtime::timer::deadline_in;
+use crate::telemetry::losses::MessageLoss;
 use crate::telemetry::throttle::Throttle;
-use crate::telemetry::warn_throttled;
 
 /// Dispatches messages from peers to a grain or to the inbox of a system actor. It runs in the reader tasks of the
 /// connections.
@@ -179,9 +179,8 @@ fn deliver(node: &Arc<Node>, handle: &dyn ActivationHandle, envelope: Envelope) 
         Err((NotDeliveredReason::Stopping, envelope)) if envelope.is_one_way() => forward(node, grain, *envelope),
         Err((reason, envelope)) => {
             if envelope.is_one_way() {
-                node.telemetry.metrics.lost_messages.add_one();
                 node.telemetry.failure(grain, &envelope.message, Outcome::Overloaded, &"a one-way message was lost");
-                warn_throttled!(node, %grain, messages = 1, why = ?reason, "one-way messages were lost");
+                node.telemetry.report_lost_messages(MessageLoss::OneWay { grain }, 1, &format_args!("{reason:?}"));
             }
             envelope.refuse(reason);
         }

@@ -25,7 +25,7 @@ use crate::node::topics::work::TopicWork;
 use crate::request::GrainRef;
 use crate::runtime::tasks::spawn_boxed;
 use crate::runtime::timer::deadline_in;
-use crate::telemetry::warn_throttled;
+use crate::telemetry::losses::MessageLoss;
 
 /// How long an activation waits for each part. A member that does not respond must not stop the topic.
 pub(super) const PART_TIMEOUT: Duration = Duration::from_secs(1);
@@ -58,9 +58,9 @@ pub(super) fn leave(context: &GrainContext, topic: GrainRef, state: &impl Messag
             logging::debug!(topic = %topic.identity(), %error, "failed to hand over a topic");
         }
         let topic = &topic.identity().identity;
-        if node.topics.handovers.remove(topic, epoch) && undelivered > 0 {
-            node.telemetry.metrics.missed_topic_messages.add(undelivered);
-            warn_throttled!(node, topic, undelivered, "no member has taken over a topic, so its grains miss messages");
+        if node.topics.handovers.remove(topic, epoch) {
+            let cause = "no member has taken over a topic";
+            node.telemetry.report_lost_messages(MessageLoss::Handover { topic }, undelivered, &cause);
         }
         drop(work);
     });

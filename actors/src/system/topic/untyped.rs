@@ -43,6 +43,7 @@ use crate::grain::local;
 use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::runtime::boxed::SyncFuture;
+use crate::telemetry::losses::MessageLoss;
 use crate::telemetry::warn_throttled;
 
 /// How long to wait for a member where an unresponsive one must not delay the outcome.
@@ -187,10 +188,7 @@ impl ClusterContext {
 }
 
 pub(super) fn log_missed(node: &Node, topic: &str, count: u64, cause: &str) {
-    if count > 0 {
-        node.telemetry.metrics.missed_topic_messages.add(count);
-        warn_throttled!(node, topic, count, cause, "a stream may have missed messages of a topic");
-    }
+    node.telemetry.report_lost_messages(MessageLoss::Stream { topic }, count, &cause);
 }
 
 pub(super) fn grain_subscriber(grain: ClusterIdentity) -> SubscriberIdentity {

@@ -15,7 +15,7 @@ use crate::node::topics::work::TopicWork;
 use crate::node::{InternalCaller, Node};
 use crate::system::topic::handlers::{DELIVERY_TIMEOUT, call_handlers};
 use crate::system::topic::protocol::typed;
-use crate::telemetry::warn_throttled;
+use crate::telemetry::losses::MessageLoss;
 
 pub(super) fn spawn(cluster: ClusterContext, topic: String, delivery: Delivery) {
     let work = cluster.original_node().topics.work.begin(TopicWork::Delivery);
@@ -27,8 +27,7 @@ pub(super) fn spawn(cluster: ClusterContext, topic: String, delivery: Delivery) 
 
 pub(super) fn log_losses(node: &Node, topic: &str, losses: Vec<Loss>) {
     for Loss { subscriber, count, error } in losses {
-        node.telemetry.metrics.missed_topic_messages.add(count);
-        warn_throttled!(node, topic, subscriber, error, count, "a subscriber has missed messages of a topic");
+        node.telemetry.report_lost_messages(MessageLoss::Subscriber { topic, subscriber: &subscriber }, count, &error);
     }
 }
 

@@ -24,7 +24,7 @@ use crate::node::topics::work::{TopicWork, WorkGuard};
 use crate::persistence::{CommitStatus, OpenTurn};
 use crate::runtime::timer::deadline_in;
 use crate::system::topic::protocol::max_call_bytes;
-use crate::telemetry::warn_throttled;
+use crate::telemetry::losses::MessageLoss;
 
 /// How long an empty queue is kept. It is well within the time for which the topic remembers a publisher.
 const LINGER: Duration = Duration::from_secs(10);
@@ -242,10 +242,7 @@ impl SendTask {
     }
 
     fn log_loss(&self, count: u64, error: &impl Display) {
-        if count > 0 {
-            self.node.telemetry.metrics.missed_topic_messages.add(count);
-            warn_throttled!(self.node, topic = self.topic, count, %error, "messages may not have reached their topic");
-        }
+        self.node.telemetry.report_lost_messages(MessageLoss::Publication { topic: &self.topic }, count, error);
     }
 }
 

@@ -22,6 +22,7 @@ use crate::runtime::sync::lock;
 use crate::system::topic::handlers::call_handlers;
 use crate::system::topic::protocol::json_batch;
 use crate::system::topic::untyped::publisher;
+use crate::telemetry::losses::MessageLoss;
 use crate::telemetry::warn_throttled;
 
 /// The call of the dispatcher to its own activation.
@@ -161,8 +162,11 @@ impl Dispatcher {
                 warn_throttled!(node, topic, %grain, backlog, "messages of a topic are waiting for a subscriber");
             }
             Event::Missed { grain, error, count } => {
-                node.telemetry.metrics.missed_topic_messages.add(count);
-                warn_throttled!(node, topic, %grain, error, count, "a subscriber has missed messages of a topic");
+                node.telemetry.report_lost_messages(
+                    MessageLoss::Subscriber { topic, subscriber: &grain },
+                    count,
+                    &error,
+                );
             }
         }
     }
