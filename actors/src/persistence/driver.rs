@@ -1,13 +1,6 @@
 //! Runs the transaction [`Machine`] of an activation.
 //!
-//! A [`Driver`] owns four components, of which none knows the driver:
-//!
-//! | component | what it has |
-//! | --- | --- |
-//! | [`Pipeline`] | the machine, the running turn and the waiting callers, behind the lock |
-//! | [`GrainBackend`] | the storage backend, with the member's lease, admission control and telemetry |
-//! | [`Readers`] | the notifications for reads, streams and jobs |
-//! | [`HeldMemory`] | whether the end of the activation would be a loss |
+//! A [`Driver`] owns a [`Pipeline`], a [`GrainBackend`], [`Readers`] and [`HeldMemory`]. None of them knows it.
 //!
 //! The features [`Flusher`], [`Recovery`] and `Participant` borrow the components that they need, and an [`Executor`]
 //! for their inputs. They do not call each other: a step that needs two of them is a method of the driver.

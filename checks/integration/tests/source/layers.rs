@@ -205,6 +205,22 @@ fn layers_import_only_downwards() {
 }
 
 #[test]
+fn components_and_features_do_not_import_their_driver() {
+    let actors = Crate::read("actors");
+    let imports_driver = |name: &str| {
+        let root: Segments = format!("persistence::{name}").split("::").map(String::from).collect();
+        assert!(actors.modules.contains_key(&root), "{root:?}");
+        let modules = actors.modules.iter().filter(|(module, _)| module.starts_with(&root));
+        modules.flat_map(|(_, paths)| paths).any(|(path, _)| path.iter().any(|segment| segment == "Driver"))
+    };
+    assert!(imports_driver("driver::turns"));
+    assert!(!imports_driver("backend"));
+    for name in ["pipeline", "readers", "memory", "flusher", "recovery", "participant"] {
+        assert!(!imports_driver(&format!("driver::{name}")), "{name}");
+    }
+}
+
+#[test]
 fn violations_are_found_through_re_exports_and_macros() {
     let planted = Crate::parse(&|module| {
         match &*module.join("::") {
