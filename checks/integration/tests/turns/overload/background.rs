@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::database::{CAPACITY, LIMITED, SLOW_LOADS};
-use super::grains::{NEWS, SaverClient, Worker, has_run};
+use super::grains::{DUE, NEWS, SaverClient, Worker, has_run};
 use super::load::{Form, Load};
 use super::{Fixture, MILLISECOND, MINUTE, SECOND, prepare};
 
@@ -66,9 +66,10 @@ async fn schedule_calls(fixture: &Fixture, workers: u32) -> Instant {
 }
 
 async fn schedule_calls_at(fixture: &Fixture, workers: u32, due: Instant) {
+    DUE.set(due);
     prepare(workers, async |number| {
         let worker = fixture.worker(number);
-        worker.schedule_call(due - Instant::now()).await?;
+        worker.schedule_call().await?;
         worker.as_ref().deactivate().await.unwrap();
         Ok(())
     })

@@ -8,12 +8,14 @@ use gristmill::durable::Job;
 use gristmill::pubsub::Topic;
 use gristmill::{CallError, GrainContext, GrainError, State, Turn};
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 pub(super) const NEWS: Topic<bool> = Topic::durable("news");
 const PAUSES: Topic<Duration> = Topic::at_most_once("pauses");
 
 thread_local! {
+    /// The time for which workers schedule their calls.
+    pub(super) static DUE: Cell<Instant> = Cell::new(Instant::now());
     /// The number of pauses that counters have made.
     pub(super) static PAUSED: Cell<u32> = Cell::default();
     /// The ids of the calls whose method has begun. In paused time, all members run on the test's thread.
@@ -104,8 +106,9 @@ impl Worker {
         self.is_done = true;
     }
 
-    pub(super) fn schedule_call(&mut self, turn: &Turn<Self>, delay: Duration) {
-        turn.after(delay).send(turn.me().finish());
+    /// A delay as its argument would be late by the time for which this call has waited.
+    pub(super) fn schedule_call(&mut self, turn: &Turn<Self>) {
+        turn.after(DUE.get() - Instant::now()).send(turn.me().finish());
     }
 
     pub(super) fn schedule_job(&mut self, turn: &Turn<Self>, delay: Duration, step: Duration) {
