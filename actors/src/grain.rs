@@ -53,7 +53,7 @@ pub use self::kind::Kind;
 pub use self::settings::OnPanic;
 use crate::call::metadata::{MetadataKey, MetadataValue};
 use crate::call::outcome::Outcome;
-use crate::call::reserved::is_reserved;
+use crate::call::reserved::is_reserved_kind;
 use crate::call::storage_error::read_error;
 use crate::call::trace::{CallSpan, Relation, Side};
 use crate::call::{Call, Ended, Envelope, GrainError, Reply, Running};
@@ -155,7 +155,7 @@ impl GrainContext {
         cluster: ClusterContext,
     ) -> Self {
         let telemetry = &cluster.original_node().telemetry;
-        let is_counted = telemetry.metrics.is_on() && !is_reserved(&identity.kind);
+        let is_counted = telemetry.metrics.is_on() && !is_reserved_kind(&identity.kind);
         Self {
             counters: if is_counted { telemetry.statistics.served.slot(&identity.kind) } else { KindSlot::NONE },
             identity,

@@ -28,7 +28,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use self::departure::SharedDeparture;
+pub(crate) use self::departure::SharedDeparture;
 pub(crate) use self::inbox::{Inbox, MAX_PEER_MESSAGES, PeerRequest, not_delivered};
 pub use self::message::MemberInfo;
 pub(crate) use self::message::{

@@ -18,11 +18,11 @@ pub(crate) mod wakes;
 pub use self::calls::{DurableCall, DurableCallPage, DurableCalls, RefusedCall};
 #[cfg(feature = "serde")]
 pub(crate) use self::driver::Watched;
-pub(crate) use self::driver::deletion::DeletingTurn;
-#[cfg(feature = "serde")]
-pub(crate) use self::driver::deletion::JobHooks;
 #[cfg(feature = "serde")]
 pub(crate) use self::driver::flusher::FlushHost;
+pub(crate) use self::driver::job_hooks::DeletingTurn;
+#[cfg(feature = "serde")]
+pub(crate) use self::driver::job_hooks::JobHooks;
 #[cfg(feature = "serde")]
 pub(crate) use self::driver::participant::{KeyCheck, PartCaller};
 pub(crate) use self::driver::{Caller, CommitStatus, Driver, KeyedStep, Needs, OpenTurn, TurnEnd, TurnPermit};

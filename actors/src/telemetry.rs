@@ -105,10 +105,13 @@ impl Telemetry {
 
 /// Like `logging::warn!`, for a warning that can occur once per call. The first argument is the node.
 macro_rules! warn_throttled {
-    ($node:expr, $($event:tt)+) => {
-        if $node.telemetry.warnings.admit() {
+    (in $telemetry:expr, $($event:tt)+) => {
+        if $telemetry.warnings.admit() {
             gristmill_messages::logging::warn!($($event)+);
         }
+    };
+    ($node:expr, $($event:tt)+) => {
+        $crate::telemetry::warn_throttled!(in $node.telemetry, $($event)+)
     };
 }
 

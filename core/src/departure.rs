@@ -10,7 +10,7 @@
 //!    member then releases nothing, so the others remove it as after a crash.
 //! 3. A graceful shutdown during a drain or a withdrawal only shortens the deadlines, and cancels the rejoin.
 //! 4. A member that is evicted during a drain or a withdrawal still rejoins. Nothing does after a shutdown, or
-//!    after a storage conflict that has halted the grains.
+//!    after a storage conflict that has halted the grains. A drained member hosts again if no other host is left.
 //!
 //! Grains get these causes, whose consequences are in [`deactivation`]:
 //!

@@ -239,7 +239,7 @@ impl Envelope {
         let is_from_job = || super::KeyedCall::decode(&self.data).is_some_and(|call| call.job_depth > 0);
         let is_method = !self.is_reserved() || self.wraps_method() && !self.is_later_part() && !is_from_job();
         let is_nested = self.origin.context.as_ref().is_some_and(|context| !context.callers.is_empty());
-        let is_external = is_method && !is_nested && !super::reserved::is_reserved(&grain.kind);
+        let is_external = is_method && !is_nested && !super::reserved::is_reserved_kind(&grain.kind);
         self.origin.deadline.filter(|_| is_external).map(|deadline| deadline.end - deadline.begin)
     }
 

@@ -48,7 +48,7 @@ pub(crate) const HOST_MARKERS: [&str; 3] = [LIVE_TOPICS, BULK_HANDOVER, MOVES];
 /// The only kind of a drained member, apart from [`WITNESS_KIND`].
 pub(crate) const DRAINED: &str = "gristmill/drained";
 
-pub(crate) fn is_reserved(kind: &str) -> bool {
+pub(crate) fn is_reserved_kind(kind: &str) -> bool {
     [TOPIC_KIND, STORED_TOPIC_KIND, SWEEPER_KIND, WITNESS_KIND].contains(&kind) || is_marker(kind)
 }
 

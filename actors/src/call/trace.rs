@@ -13,7 +13,8 @@ use tracing::span::EnteredSpan;
 use tracing::{Span, info_span};
 
 use crate::call::outcome::Outcome;
-use crate::call::reserved::is_reserved;
+use crate::call::reserved::is_reserved_kind;
+use crate::call::reserved::is_reserved_name;
 
 /// Propagates the W3C trace context of `tracing` spans across processes, for distributed tracing.
 ///
@@ -84,7 +85,7 @@ impl CallSpan {
         relation: Relation<'_>,
         inherited: fn() -> String,
     ) -> Option<Box<Self>> {
-        if is_reserved(&grain.kind) || method.starts_with('+') {
+        if is_reserved_kind(&grain.kind) || is_reserved_name(method) {
             return None;
         }
         macro_rules! span {

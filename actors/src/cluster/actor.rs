@@ -6,7 +6,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
-use crate::call::reserved::is_reserved;
+use crate::call::reserved::is_reserved_kind;
 use crate::cluster::config::ClusterConfig;
 use crate::cluster::departure::{Departed, depart};
 use crate::cluster::instance::Instance;
@@ -244,7 +244,7 @@ impl RootState {
             return;
         }
         let activations = &self.context.current_node().activations;
-        let grains = activations.matching(|handle| !is_reserved(&handle.identity().kind)).len();
+        let grains = activations.matching(|handle| !is_reserved_kind(&handle.identity().kind)).len();
         if grains > 0 {
             logging::warn!(
                 grains,

@@ -18,7 +18,9 @@ use gristmill_transport::{Certificates, Network, Secret, Security, TcpNetwork, T
 
 pub(crate) use self::host::reachable;
 use crate::call::GrainError;
-use crate::call::reserved::{DRAINED, INDEXES, STORED_TOPIC_KIND, SWEEPER_KIND, TOPIC_KIND, WITNESS_KIND, is_reserved};
+use crate::call::reserved::{
+    DRAINED, INDEXES, STORED_TOPIC_KIND, SWEEPER_KIND, TOPIC_KIND, WITNESS_KIND, is_reserved_kind,
+};
 use crate::call::trace::Propagator;
 use crate::cluster::Shutdown;
 use crate::cluster::resources::ResourceGuard;
@@ -535,7 +537,7 @@ fn check_kinds(config: &ClusterConfig) -> Result<(), ConfigError> {
         check("kind", name, name != WITNESS_KIND, "this name is reserved for the witness")?;
         check("kind", name, name != DRAINED, "this name is reserved for drained members")?;
         // Without an index, a kind of that name works, and released programs may have one.
-        let is_free = !is_reserved(name) && (name != index_status::KIND || !has_indexes);
+        let is_free = !is_reserved_kind(name) && (name != index_status::KIND || !has_indexes);
         check("kind", name, is_free, "this name is reserved for the library: choose another one")?;
         check("kind", name, !name.contains('\0'), "no grain of it could be called: remove the NUL")?;
 

@@ -10,7 +10,7 @@ use super::GrainContext;
 use crate::runtime::sync::lock;
 use crate::telemetry::losses::Loss;
 
-/// No other lock is taken under this one, because a grain asks to stop while its driver or its mailbox is locked.
+/// No other lock is taken under this one, because a grain asks to stop while its pipeline or its mailbox is locked.
 #[derive(Debug)]
 pub(super) struct SharedEnding {
     state: Mutex<Ending>,

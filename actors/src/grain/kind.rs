@@ -8,7 +8,7 @@ use std::time::Duration;
 use gristmill_core::KindName;
 use gristmill_messages::ClusterIdentity;
 
-use crate::call::reserved::is_reserved;
+use crate::call::reserved::is_reserved_kind;
 use crate::call::{ActivationHandle, GrainError};
 use crate::grain::cell::{Cell, GrainFactory};
 use crate::grain::hosted::{HostedCall, HostedHandle};
@@ -116,7 +116,7 @@ impl Kind {
             turn_timeout: None,
             write_behind_delay: DEFAULT_WRITE_BEHIND_DELAY,
             deactivation_timeout: None,
-            has_on_deactivate: !is_reserved(name.as_str()),
+            has_on_deactivate: !is_reserved_kind(name.as_str()),
             step_timeout: None,
             max_concurrent_jobs: None,
             max_concurrent_durable_calls: None,

@@ -1,9 +1,12 @@
-//! The storage backend as one activation uses it: with its member's lease, admission control and telemetry.
+//! What the turns of one activation need outside it: the storage backend, and a few services of its member.
 //!
-//! Nothing here takes the lock of the activation, or knows its state machine.
+//! Nothing here takes the lock of the activation, or knows its state machine. The node itself stays private.
 
 mod admission;
 mod footprint;
+#[cfg(feature = "serde")]
+mod hops;
+mod member;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use self::footprint::Footprint;
 use crate::call::outcome::Outcome;
-use crate::call::{Envelope, ErrorCode, GrainError, Reply};
+use crate::call::{ErrorCode, GrainError, Reply};
 use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
@@ -27,7 +30,7 @@ const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 pub(crate) struct GrainBackend {
     pub(super) storage: Store,
-    pub(super) cluster: ClusterContext,
+    cluster: ClusterContext,
     pub(super) grain: Arc<ClusterIdentity>,
     pub(super) activation: ActivationId,
     /// `None` if the member has no memory budget.
@@ -47,7 +50,7 @@ impl GrainBackend {
 
     /// The node instance that hosts the activation.
     #[inline]
-    pub(super) fn node(&self) -> &Arc<Node> {
+    fn node(&self) -> &Arc<Node> {
         self.cluster.original_node()
     }
 
@@ -104,18 +107,6 @@ impl GrainBackend {
             }
             Err(error) => outcome_of_error(error),
         }
-    }
-
-    pub(super) fn enqueue_hint(&self, hint: Envelope) {
-        if let Some(handle) = self.cluster.activation_handle(self.activation) {
-            // It is rejected only if the activation is ending.
-            let _ = handle.deliver_late(hint);
-        }
-    }
-
-    /// Ends an activation whose machine is closed.
-    pub(super) fn deactivate(&self) {
-        self.cluster.deactivate_closed(self.activation);
     }
 }
 

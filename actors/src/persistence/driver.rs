@@ -7,11 +7,12 @@
 
 mod actions;
 mod background;
-pub(super) mod deletion;
 mod effects;
 mod ending;
 pub(super) mod flusher;
 mod io;
+pub(super) mod job_hooks;
+mod keyed;
 mod memory;
 mod open_turn;
 #[cfg(feature = "serde")]
@@ -35,17 +36,18 @@ mod waiter;
 
 use std::ops::Range;
 use std::sync::{Arc, MutexGuard, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::transaction::recovery::Durability;
-use gristmill_core::transaction::{self, Due, StoredCall};
+use gristmill_core::transaction::{self, Due, Load, Scan, StoredCall, Write};
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity};
 use gristmill_storage::{Sql, StorageError};
 
 pub(crate) use self::actions::CommitStatus;
 pub(crate) use self::background::Needs;
 use self::flusher::{Flusher, FlusherState};
-use self::io::Io;
+pub(crate) use self::keyed::KeyedStep;
 use self::memory::HeldMemory;
 pub(crate) use self::open_turn::OpenTurn;
 #[cfg(feature = "serde")]
@@ -56,10 +58,12 @@ use self::readers::Readers;
 #[cfg(feature = "serde")]
 pub(crate) use self::readers::Watched;
 use self::recovery::Recovery;
-pub(crate) use self::turns::{Caller, KeyedStep, TurnEnd};
+pub(crate) use self::turns::TurnEnd;
+pub(crate) use self::waiter::Caller;
 use self::waiter::{CommitWaiter, WaiterKind};
 use super::backend::GrainBackend;
-use crate::call::ReplyTo;
+use crate::call::{Envelope, ReplyTo};
+use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
 use crate::runtime::environment::random;
@@ -76,6 +80,7 @@ pub(crate) struct Driver {
     pub(crate) backend: GrainBackend,
     pub(crate) readers: Readers,
     pub(crate) memory: HeldMemory,
+    cluster: ClusterContext,
     flusher: OnceLock<Box<FlusherState>>,
     /// `None` for a trait grain.
     durability: Option<Durability>,
@@ -101,6 +106,18 @@ trait Executor: Sync {
         }
         next
     }
+}
+
+/// An effect that has to wait.
+enum Io {
+    Prepare,
+    Sleep(Duration),
+    Commit(Write<Sql>),
+    CommitWithLease(Box<Write<Sql>>),
+    Fence(Box<Write<Sql>>),
+    Scan(Scan, Vec<Range<Bytes>>, usize),
+    Load(Load),
+    Wake(ClusterIdentity, Due),
 }
 
 /// The effects that the task which submitted the input must perform.
@@ -130,7 +147,8 @@ impl Driver {
         let machine = Machine::new(Arc::clone(&grain), cluster.original_node().me.id, epoch, random());
         Self {
             pipeline: Pipeline::new(machine),
-            backend: GrainBackend::new(storage, cluster, grain, activation),
+            backend: GrainBackend::new(storage, cluster.clone(), grain, activation),
+            cluster,
             readers: Readers::default(),
             memory: HeldMemory::default(),
             flusher: OnceLock::new(),
@@ -165,13 +183,25 @@ impl Driver {
     }
 
     pub(crate) fn telemetry(&self) -> &Telemetry {
-        &self.backend.node().telemetry
+        &self.node().telemetry
     }
 
     /// Whether it is a `memory` grain that is not local. Its one-way messages wait in an outage, or they would be lost.
     #[inline]
     pub(crate) const fn is_memory_grain(&self) -> bool {
         matches!(self.durability, Some(Durability::Memory))
+    }
+
+    #[inline]
+    fn node(&self) -> &Arc<Node> {
+        self.cluster.original_node()
+    }
+
+    fn enqueue_hint(&self, hint: Envelope) {
+        if let Some(handle) = self.cluster.activation_handle(self.backend.activation) {
+            // It is rejected only if the activation is ending.
+            let _ = handle.deliver_late(hint);
+        }
     }
 
     const fn is_struct_grain(&self) -> bool {

@@ -23,7 +23,7 @@ pub use self::grain::{CollectionData, GrainData, GrainQuery, RowData};
 pub use self::list::{CallPage, CallQuery};
 use crate::call::ErrorCode;
 use crate::call::request_error::RequestError;
-use crate::call::reserved::{SWEEPER_KIND, is_reserved};
+use crate::call::reserved::{SWEEPER_KIND, is_reserved_kind};
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
 use crate::runtime::boxed::BoxFuture;
@@ -194,7 +194,7 @@ impl Body {
 /// The library's own records must not be erased, and mean nothing to an operator.
 fn check_grain(grain: &ClusterIdentity) -> Result<(), InspectError> {
     grain.validate().map_err(|error| InspectError::Invalid(format!("invalid identity: {error}")))?;
-    if grain.kind == LIBRARY_KIND || is_reserved(&grain.kind) {
+    if grain.kind == LIBRARY_KIND || is_reserved_kind(&grain.kind) {
         return Err(InspectError::Invalid(format!("the kind \"{}\" is internal to Gristmill", grain.kind)));
     }
     Ok(())

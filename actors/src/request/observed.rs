@@ -4,6 +4,7 @@ use super::message::Expect;
 use super::{GrainRef, RequestError};
 use crate::call::Running;
 use crate::call::outcome::Outcome;
+use crate::call::reserved::is_reserved_name;
 use crate::call::trace::{CallSpan, Relation, Side};
 use crate::node::Node;
 use crate::telemetry::statistics::KindCounters;
@@ -39,7 +40,7 @@ impl GrainRef {
     /// Returns `None` for reserved messages, and if metrics are disabled.
     #[inline]
     pub(super) fn counters<'a>(&self, node: &'a Node, method: &str) -> Option<&'a KindCounters> {
-        if !node.telemetry.metrics.is_on() || method.starts_with('+') {
+        if !node.telemetry.metrics.is_on() || is_reserved_name(method) {
             return None;
         }
         node.telemetry.statistics.calls.counters(&self.slot, &self.identity, || node.owner(&self.identity).is_some())

@@ -12,7 +12,7 @@ use super::error::{AttemptError, is_full_mailbox};
 use super::message::Expect;
 use super::send_queue::{QueueReason, Ticket};
 use super::{GrainRef, RequestError, Undelivered};
-use crate::call::reserved::{is_reserved, is_reserved_name};
+use crate::call::reserved::{is_reserved_kind, is_reserved_name};
 use crate::call::{ErrorCode, Reply, Reserved, Running};
 use crate::node::{Dequeued, Dispatched, Node, Pid, PlacementMessage, Retries, TimedOutCall};
 use crate::runtime::environment::random;
@@ -199,7 +199,7 @@ impl Attempts<'_> {
     }
 
     pub(super) fn is_internal(&self) -> bool {
-        is_reserved(&self.grain.identity.kind) || is_reserved_name(self.message.name())
+        is_reserved_kind(&self.grain.identity.kind) || is_reserved_name(self.message.name())
     }
 
     /// Replaces an error which says that the call has not run, if an earlier attempt may have.

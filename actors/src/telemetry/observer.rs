@@ -8,7 +8,7 @@ use gristmill_messages::ClusterIdentity;
 use gristmill_storage::Reminder;
 
 use super::activity::{Activity, ActivityKind, Source, json_excerpt};
-use crate::call::reserved::is_reserved;
+use crate::call::reserved::is_reserved_kind;
 use crate::call::{Ended, Envelope, GrainError};
 
 #[cfg(feature = "serde")]
@@ -117,7 +117,7 @@ fn report(grain: &ClusterIdentity, kind: impl Fn() -> ActivityKind) {
 
 #[cold]
 fn notify(grain: &ClusterIdentity, kind: &dyn Fn() -> ActivityKind) {
-    if is_reserved(&grain.kind) {
+    if is_reserved_kind(&grain.kind) {
         return;
     }
     // This fails if a grain is dropped while its thread exits.

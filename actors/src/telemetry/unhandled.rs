@@ -10,7 +10,7 @@ use gristmill_messages::{ClusterIdentity, logging};
 
 use super::Telemetry;
 use crate::call::outcome::Outcome;
-use crate::call::reserved::is_reserved;
+use crate::call::reserved::is_reserved_kind;
 use crate::call::{ErrorCode, GrainError};
 use crate::runtime::tasks::panic_message;
 
@@ -79,7 +79,7 @@ impl Telemetry {
     #[cold]
     pub(crate) fn unhandled(&self, source: ErrorSource, identity: &ClusterIdentity, method: &str, error: &dyn Display) {
         // The library's own one-way messages are hints, which members of other versions may not know.
-        if source == ErrorSource::OneWay && is_reserved(&identity.kind) {
+        if source == ErrorSource::OneWay && is_reserved_kind(&identity.kind) {
             return;
         }
         let message = source.message();

@@ -96,7 +96,7 @@ names! {
         Delete = "+delete",
         /// Retries or discards calls that the grain has scheduled, for an operator.
         Change = "+change",
-        /// Waits for earlier one-way messages to be forwarded. Also names the marker of a flush in a backlog or a mailbox.
+        /// Waits for earlier one-way messages to be forwarded. It also marks that point in a backlog or a mailbox.
         Flush = "+flush",
     }
 }

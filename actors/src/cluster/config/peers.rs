@@ -5,7 +5,7 @@ use gristmill_core::topology::Topology;
 use gristmill_messages::logging;
 
 use super::{ClusterConfig, ClusterConfigBuilder, ConfigError, check};
-use crate::call::reserved::is_reserved;
+use crate::call::reserved::is_reserved_kind;
 
 /// The longest address that a membership message may contain.
 const MAX_ADDRESS_BYTES: usize = 512;
@@ -33,7 +33,7 @@ pub(super) fn check_peer_limits(config: &ClusterConfig, expects_peers: bool) -> 
 }
 
 fn check_record(config: &ClusterConfig) -> Result<(), ConfigError> {
-    let own_kinds = config.kinds.iter().filter(|kind| !is_reserved(kind.name().as_str())).count();
+    let own_kinds = config.kinds.iter().filter(|kind| !is_reserved_kind(kind.name().as_str())).count();
     let rule = "a member with a storage backend hosts at most 1,022: move some to other members";
     check("kind", own_kinds, config.kinds.len() <= Topology::MAX_KINDS, rule)?;
 

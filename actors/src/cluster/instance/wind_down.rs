@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::wait_until;
 use crate::call::ActivationHandle;
-use crate::call::reserved::{TOPIC_KIND, is_reserved};
+use crate::call::reserved::{TOPIC_KIND, is_reserved_kind};
 use crate::grain::Kind;
 use crate::node::{Node, Parts, PlacementMessage, Role};
 use crate::runtime::timer::deadline_in;
@@ -54,7 +54,7 @@ fn kinds_at_risk(node: &Node) -> Vec<KindName> {
     if node.role == Role::Client || node.departure.is_withdrawn() {
         return Vec::new();
     }
-    let can_be_called = |kind: &&KindName| !is_reserved(kind.as_str()) || kind.as_str() == TOPIC_KIND;
+    let can_be_called = |kind: &&KindName| !is_reserved_kind(kind.as_str()) || kind.as_str() == TOPIC_KIND;
     node.me.kinds.iter().filter(can_be_called).cloned().collect()
 }
 
@@ -130,7 +130,7 @@ impl LastHost<'_> {
     fn may_call(&self, grain: &dyn ActivationHandle) -> bool {
         let name = grain.identity().kind.as_str();
         let has_hook = self.kinds.iter().any(|kind| kind.name().as_str() == name && kind.settings().has_on_deactivate);
-        has_hook || !is_reserved(name) && grain.status().is_busy
+        has_hook || !is_reserved_kind(name) && grain.status().is_busy
     }
 }
 

@@ -31,7 +31,7 @@ const MIN_RENEWAL_AGE: Duration = Duration::from_millis(500);
 enum Urgency {
     /// The activation is ending.
     Drain,
-    /// See [`Driver::outage_blocks_memory`].
+    /// See `Recovery::outage_blocks_memory`.
     Outage,
     /// An atomic call waits in it, which holds a permit and other grains.
     AtomicPart,

@@ -34,7 +34,7 @@ impl Cell {
 
     pub(super) fn end_with(&self, cause: Cause, start: Start) {
         match cause.rule().phase {
-            // The caller may hold the lock of the driver, which comes after `inner`.
+            // The caller may hold the lock of the pipeline, which comes after `inner`.
             Phase::Serving if start == Start::Deferred => self.ending.update(|ending| ending.end(cause, start)),
             Phase::Serving | Phase::Closed | Phase::Draining => self.apply(&mut self.lock(), cause, start),
             Phase::LastTurn => self.return_batch(cause, start),

@@ -7,7 +7,7 @@ use gristmill_core::placement::memory::Reclaim;
 
 use super::Cell;
 use crate::call::ActivationHandle as _;
-use crate::call::reserved::is_reserved;
+use crate::call::reserved::is_reserved_kind;
 
 /// How long a new activation is kept for its first message, which another node sends only once it is active.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -50,7 +50,7 @@ impl Cell {
 
     fn is_exempt(&self) -> bool {
         let grain = &self.context.identity;
-        is_reserved(&grain.kind)
+        is_reserved_kind(&grain.kind)
             || self.settings.is_local
             || self.context.cluster.original_node().singletons.contains(grain)
     }

@@ -11,7 +11,7 @@ use crate::persistence::Driver;
 use crate::runtime::sync::lock;
 
 impl Cell {
-    /// Waits until a grain that [was not ready](Driver::is_ready) is. Returns `false` if the message must not run now.
+    /// Waits until a grain that was not ready is. Returns `false` if the message must not run now.
     #[inline(never)]
     pub(super) fn prepare_turn<'a>(&'a self, driver: &'a Arc<Driver>, message: &'a Envelope) -> BoxFuture<'a, bool> {
         Box::pin(async move {
@@ -48,7 +48,7 @@ impl Cell {
 
     /// Puts a message back, and runs `on_activate`. After a failure, the queued messages go to the next activation.
     pub(super) async fn start_before(&self, driver: &Arc<Driver>, message: &Envelope) {
-        driver.require_start();
+        driver.pipeline.require_start();
         self.requeue_first(message);
         self.context.change_phase(ACTIVE, ACTIVATING);
         // The state is in the driver, so the new value is no different from the one that the task has.

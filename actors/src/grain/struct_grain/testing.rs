@@ -30,7 +30,7 @@ pub async fn test_view<G: GrainState>(context: &GrainContext) -> Result<View<G>,
 async fn open_view(definition: &'static Definition, context: &GrainContext) -> Result<Box<dyn Any>, GrainError> {
     let driver = create_driver(definition, context);
     let view = activate(definition, context, driver).await?;
-    driver.begin_change();
+    driver.pipeline.begin_change();
     Ok(view)
 }
 

@@ -1,7 +1,8 @@
 //! Gets the permits for background work. Its messages wait outside the mailbox, so that callers do not wait with them.
 //!
 //! A grain has at most one request for each type of message: the ticket of its durable calls, the messages of topics,
-//! and the requests of jobs. When that is granted, a [`Reserved::Permitted`] in the mailbox brings the messages back, in order.
+//! and the requests of jobs. When that is granted, a [`Reserved::Permitted`] in the mailbox brings the messages back,
+//! in order.
 
 use std::collections::VecDeque;
 use std::mem::take;
@@ -74,7 +75,7 @@ impl Driver {
         let (sender, permit) = oneshot::channel();
         inner.waiting.push(WaitingMessages { name: message.message.clone(), messages: [message].into(), permit });
         drop(inner);
-        spawn_boxed_on(&self.backend.node().runtime, Arc::clone(self).await_permit(needs, sender));
+        spawn_boxed_on(&self.node().runtime, Arc::clone(self).await_permit(needs, sender));
     }
 
     /// Takes the messages that a [`Reserved::Permitted`] is for, and the permit for the first of them.
@@ -116,14 +117,14 @@ impl Driver {
     }
 
     fn request_of_kind(&self, limit: NonZeroUsize) -> Permit {
-        self.backend.node().permits.request(Limited::DurableCalls(self.backend.grain.kind.clone()), limit)
+        self.node().permits.request(Limited::DurableCalls(self.backend.grain.kind.clone()), limit)
     }
 
     /// Admission comes last, so that its permit is not held during another wait.
     async fn await_permit(self: Arc<Self>, needs: Needs, mut sender: oneshot::Sender<TurnPermit>) {
         let (mut turn, end_of_turn) = oneshot::channel();
         let acquire = async {
-            let isolation = self.backend.node().permits.isolate(needs.deaths).await;
+            let isolation = self.node().permits.isolate(needs.deaths).await;
             let of_kind = needs.limit.map(|limit| self.request_of_kind(limit));
             if let Some(permit) = &of_kind {
                 permit.granted().await;
@@ -145,17 +146,13 @@ impl Driver {
 
         // The turns that are ahead in the mailbox may take any time.
         if let Some(admission) = &mut permit.admission
-            && self
-                .backend
-                .cluster
-                .activation_handle(self.backend.activation)
-                .is_some_and(|handle| handle.status().is_busy)
+            && self.cluster.activation_handle(self.backend.activation).is_some_and(|handle| handle.status().is_busy)
         {
             admission.suspend();
         }
         // Sending fails if the activation has ended.
         drop(sender.send(permit));
-        self.backend.enqueue_hint(Envelope::new(Reserved::Permitted.into(), Payload::default()));
+        self.enqueue_hint(Envelope::new(Reserved::Permitted.into(), Payload::default()));
         let Some(isolation) = isolation else { return };
         tokio::select! {
             biased;

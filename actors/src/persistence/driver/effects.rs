@@ -7,13 +7,13 @@ use gristmill_core::transaction::{Environment, Event, Scan, Verdict, Write, reco
 use gristmill_messages::logging;
 use gristmill_storage::{Sql, StorageError};
 
-use super::io::Io;
 use super::pipeline::PipelineState;
 use super::readers::Watched;
-use super::{CommitWaiter, Continuation, Driver, Effect, Executor, Input, Lookup, Out, WaiterKind};
+use super::{CommitWaiter, Continuation, Driver, Effect, Executor, Input, Io, Lookup, Out, WaiterKind};
 use crate::call::outcome::Outcome;
 use crate::call::storage_error::after_activation;
 use crate::call::{Envelope, GrainError};
+use crate::node::Node;
 use crate::persistence::backend::GrainBackend;
 use crate::runtime::clock::wall_clock;
 
@@ -24,12 +24,12 @@ thread_local! {
 
 impl Executor for Arc<Driver> {
     fn handle(&self, mut inner: MutexGuard<'_, PipelineState>, input: Input, io: &mut Option<Io>) -> Continuation {
-        let is_alive = |id| self.backend.cluster.is_alive(id);
+        let is_alive = |id| self.cluster.is_alive(id);
         let mut out = SPARE_OUT.try_with(Cell::take).unwrap_or_default();
         let environment = Environment {
             now: wall_clock(),
             is_alive: &is_alive,
-            last_departure: self.backend.node().view.last_departure(),
+            last_departure: self.node().view.last_departure(),
             horizon: &|| self.backend.storage.append_horizon(),
         };
         let was_broken = inner.machine.is_broken();
@@ -39,7 +39,7 @@ impl Executor for Arc<Driver> {
         if let Some(flusher) = self.flusher() {
             flusher.observe(unsaved_since, inner.machine.unsaved_since());
         }
-        self.pipeline.publish(&mut inner);
+        self.pipeline.notify_observers(&mut inner);
         drop(inner);
 
         // The steps of jobs must not continue until the activation has ended.
@@ -47,7 +47,7 @@ impl Executor for Arc<Driver> {
             self.readers.notify(Watched::Jobs);
         }
         for event in out.drain_events() {
-            report(&self.backend, event);
+            report(self.node(), &self.backend, event);
         }
         let mut next = Continuation::default();
         for effect in out.drain_effects() {
@@ -63,7 +63,7 @@ impl Executor for Arc<Driver> {
                 Effect::RunTurn(call) => next.durable = Some(call),
                 Effect::RunKeyed(mut caller) => next.keyed = Some(caller.take_reply()),
                 Effect::Pause => next.pauses = true,
-                Effect::Enqueue => self.backend.enqueue_hint(Envelope::ticket()),
+                Effect::Enqueue => self.enqueue_hint(Envelope::ticket()),
                 Effect::Reply(
                     CommitWaiter {
                         kind: WaiterKind::Call(reply, answer),
@@ -75,13 +75,7 @@ impl Executor for Arc<Driver> {
                     Verdict::Confirmed,
                 ) => {
                     permit.finish(true);
-                    actions.answer_after_publications(
-                        self.backend.node(),
-                        self.backend.activation,
-                        reply,
-                        deadline,
-                        answer,
-                    );
+                    self.backend.replier().answer_after(actions.publications, reply, deadline, answer);
                 }
                 Effect::Reply(caller, verdict) => caller.answer(verdict, &self.backend),
                 Effect::Deactivate => self.backend.deactivate(),
@@ -104,7 +98,7 @@ impl Executor for Arc<Driver> {
     }
 
     fn spawn(&self, io: Io) {
-        self.backend.node().runtime.spawn(Self::clone(self).run(io, None));
+        self.node().runtime.spawn(Self::clone(self).run(io, None));
     }
 }
 
@@ -132,7 +126,7 @@ impl Driver {
 
     fn spawn_flush(self: &Arc<Self>) {
         let this = Arc::clone(self);
-        self.backend.node().runtime.spawn(async move {
+        self.node().runtime.spawn(async move {
             if let Some(flusher) = this.flusher()
                 && let Some((io, permit)) = flusher.encode_when_admitted().await
             {
@@ -142,8 +136,7 @@ impl Driver {
     }
 }
 
-fn report(backend: &GrainBackend, event: Event<StorageError>) {
-    let node = backend.node();
+fn report(node: &Node, backend: &GrainBackend, event: Event<StorageError>) {
     let identity = &backend.grain;
     match event {
         Event::Call(event) => crate::persistence::effects::report(node, event),
@@ -158,5 +151,5 @@ fn report(backend: &GrainBackend, event: Event<StorageError>) {
 fn report_deactivation(backend: &GrainBackend, error: &GrainError) {
     let identity = &backend.grain;
     logging::warn!(%identity, %error, "deactivating a grain because its memory may differ from the stored state");
-    backend.node().telemetry.failure(identity, "", Outcome::Failed, error);
+    backend.telemetry().failure(identity, "", Outcome::Failed, error);
 }

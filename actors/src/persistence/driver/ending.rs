@@ -24,7 +24,7 @@ const OUTAGE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 impl Driver {
     /// Makes the running turn stop its grain only if it is not undone. Returns `false` if the stop need not wait.
     pub(crate) fn defer_stop(&self) -> bool {
-        let is_own_turn = || Running::is_turn_of(self.backend.cluster.id(), &self.backend.grain);
+        let is_own_turn = || Running::is_turn_of(self.cluster.id(), &self.backend.grain);
         self.is_struct_grain() && is_own_turn() && self.pipeline.turn(|turn| turn.stops = true).is_some()
     }
 
@@ -43,7 +43,7 @@ impl Driver {
             CommitWaiter::new(None, WaiterKind::Call(ReplyTo::local(caller), Reply::empty()))
         });
         if let Some(answered) = answered {
-            let waiting = self.backend.node().departure.during(Activity::Flushes, answered);
+            let waiting = self.node().departure.during(Activity::Flushes, answered);
             drop(Box::pin(timeout(CHECK_TIMEOUT, waiting)).await);
         }
     }
@@ -94,7 +94,7 @@ impl Driver {
             biased;
             () = self.readers.ended() => return false,
             () = self.finish() => {}
-            _ = self.backend.node().departure.during(Activity::Commits, timed_out) => {
+            _ = self.node().departure.during(Activity::Commits, timed_out) => {
                 if let Some(flusher) = self.flusher() {
                     flusher.park();
                 }
@@ -114,21 +114,7 @@ impl Driver {
             self.submit(self.pipeline.lock(), Input::Abort);
         }
         self.recovery().end();
-
-        let mut inner = self.pipeline.lock();
-        let replies: Vec<_> = inner.machine.callers().map(CommitWaiter::take_reply).collect();
-        let turn = inner.turn.take();
-        let waiting = std::mem::take(&mut inner.waiting);
-        inner.permit = None;
-        // Cached references may keep this driver alive.
-        inner.machine.free_key_filter();
-        inner.key_filter_memory = None;
-        // Their destructors must not run under the lock.
-        drop(inner);
-        drop(replies);
-        drop(turn);
-        drop(waiting);
-
+        self.pipeline.clear();
         self.end_reads(Self::stopping());
     }
 

@@ -16,9 +16,8 @@ use prost::Message as _;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::io::Io;
 use super::pipeline::Pipeline;
-use super::{CommitWaiter, Executor, Input, Machine};
+use super::{CommitWaiter, Executor, Input, Io, Machine};
 use crate::call::storage_error::after_activation;
 use crate::node::{AdmissionPermit, Work};
 use crate::persistence::backend::GrainBackend;
@@ -156,7 +155,7 @@ impl Flusher<'_> {
 
     /// Returns only if it has parked the flush.
     async fn park_if_stuck(self) {
-        let departure = &self.backend.node().departure;
+        let departure = self.backend.departure();
         loop {
             let is_overdue = departure.has_ended(Activity::Flushes);
             let is_stuck = self.pipeline.lock().machine.should_park(self.backend.storage.monitor().had_outage());
@@ -193,7 +192,7 @@ impl Flusher<'_> {
     /// Called under the pipeline's lock after each input, with the times of the oldest unsaved change.
     pub(super) fn observe(self, before: Option<u64>, after: Option<u64>) {
         if before != after {
-            self.backend.node().telemetry.metrics.unsaved_state_age.replace(before, after);
+            self.backend.telemetry().metrics.unsaved_state_age.replace(before, after);
         }
         self.state.progress.notify_waiters();
     }
@@ -243,11 +242,11 @@ impl Flusher<'_> {
 }
 
 pub(super) fn report(backend: &GrainBackend, event: Event<StorageError>) {
-    let node = backend.node();
+    let telemetry = backend.telemetry();
     let identity = &backend.grain;
     match event {
-        Event::Invalid(error) => node.telemetry.unhandled(ErrorSource::Flush, identity, "", &error),
-        Event::Lost(Some(error)) => node.telemetry.report_loss(Loss::UnsavedState, identity, &after_activation(error)),
-        Event::Lost(None) => node.telemetry.report_loss(Loss::UnsavedState, identity, &"the activation was stopped"),
+        Event::Invalid(error) => telemetry.unhandled(ErrorSource::Flush, identity, "", &error),
+        Event::Lost(Some(error)) => telemetry.report_loss(Loss::UnsavedState, identity, &after_activation(error)),
+        Event::Lost(None) => telemetry.report_loss(Loss::UnsavedState, identity, &"the activation was stopped"),
     }
 }

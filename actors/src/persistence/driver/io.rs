@@ -10,13 +10,12 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use gristmill_core::departure::Activity;
 use gristmill_core::transaction::recovery;
-use gristmill_core::transaction::{Appended, CommitError, Due, Load, NewState, Rows, Scan, StateChange, Write};
-use gristmill_messages::ClusterIdentity;
+use gristmill_core::transaction::{Appended, CommitError, Load, NewState, Rows, Scan, StateChange, Write};
 use gristmill_storage::internal::Caller as StorageCaller;
 use gristmill_storage::{Commit, Sql, StorageError};
 use tokio::time::{Instant, sleep};
 
-use super::{Driver, Executor as _, Input, WaiterKind};
+use super::{Driver, Executor as _, Input, Io, WaiterKind};
 use crate::call::storage_error::changed_nothing;
 use crate::node::{AdmissionPermit, Work};
 use crate::persistence::wakes::wake_receiver;
@@ -29,17 +28,6 @@ const OUTAGE_BACKOFF: Duration = Duration::from_millis(250);
 /// How long the commit of background work waits for a permit. A topic waits 30 s for its subscriber.
 const MAX_COMMIT_DELAY: Duration = Duration::from_secs(20);
 
-pub(super) enum Io {
-    Prepare,
-    Sleep(Duration),
-    Commit(Write<Sql>),
-    CommitWithLease(Box<Write<Sql>>),
-    Fence(Box<Write<Sql>>),
-    Scan(Scan, Vec<Range<Bytes>>, usize),
-    Load(Load),
-    Wake(ClusterIdentity, Due),
-}
-
 impl Driver {
     /// Like [`spawn`](super::Executor::spawn), but a commit first waits for a permit that replaces the suspended one.
     #[cold]
@@ -48,11 +36,11 @@ impl Driver {
             return self.spawn(io);
         }
         let this = Arc::clone(self);
-        spawn_boxed_on(&self.backend.node().runtime, async move {
+        spawn_boxed_on(&self.node().runtime, async move {
             let permit = tokio::select! {
                 biased;
                 permit = suspended.acquire_again() => permit,
-                () = this.backend.node().departure.end_of(Activity::Commits) => None,
+                () = this.node().departure.end_of(Activity::Commits) => None,
                 () = this.pipeline.expedited() => None,
                 () = this.recovery().outage_blocks_memory() => None,
                 () = sleep(MAX_COMMIT_DELAY) => None,
@@ -64,7 +52,7 @@ impl Driver {
     /// The timer does not keep the driver alive.
     pub(super) fn submit_after(self: &Arc<Self>, delay: Duration, input: fn() -> Input) {
         let this = Arc::downgrade(self);
-        self.backend.node().runtime.spawn(async move {
+        self.node().runtime.spawn(async move {
             sleep(delay).await;
             if let Some(this) = this.upgrade() {
                 this.submit(this.pipeline.lock(), input());
@@ -107,7 +95,7 @@ impl Driver {
     async fn perform(self: &Arc<Self>, io: &mut Io) -> Option<Input> {
         match io {
             Io::Wake(grain, due) => {
-                Box::pin(wake_receiver(&self.backend.cluster, take(grain), take(due))).await;
+                Box::pin(wake_receiver(&self.cluster, take(grain), take(due))).await;
                 None
             }
             Io::Prepare => Some(Input::Prepare),
@@ -170,7 +158,7 @@ impl Driver {
         tokio::select! {
             biased;
             () = self.readers.ended() => return stale(),
-            () = self.backend.cluster.lease().held() => {}
+            () = self.cluster.lease().held() => {}
         }
         // A commit that waits for a connection could otherwise create the record after a successor has deleted it.
         let committed = tokio::select! {
@@ -190,7 +178,7 @@ impl Driver {
         let committed = {
             // Pinned, so that this future holds only one copy of it.
             let commit = pin!(self.commit(write));
-            self.backend.node().departure.during(Activity::Commits, commit).await
+            self.node().departure.during(Activity::Commits, commit).await
         };
         let withdrawn = || CommitError::Unknown(StorageError::Failed("this member has withdrawn".into()));
         let appended = committed.ok_or_else(withdrawn)??;

@@ -45,8 +45,8 @@ impl OpenTurn {
         self.problem.get_or_insert(problem);
     }
 
-    /// Runs `action` when the turn is confirmed, and never if it is undone. It runs under the driver's lock, so it must
-    /// be brief, and must use neither the driver nor the cell.
+    /// Runs `action` when the turn is confirmed, and never if it is undone. It runs under the pipeline's lock, so it
+    /// must be brief, and must use neither the driver nor the cell.
     pub(crate) fn after_commit(&mut self, action: impl FnOnce() + Send + 'static) {
         self.after_verdict(move |status| {
             if status == CommitStatus::Confirmed {
@@ -96,12 +96,11 @@ impl OpenTurn {
     /// Deactivates the grain, unless the storage backend makes this turn fail.
     #[cold]
     pub(super) fn stop_grain(&mut self, backend: &GrainBackend, has_returned: bool) {
-        let cluster = backend.cluster.clone();
-        let activation = backend.activation;
+        let stop = backend.stopper();
         if has_returned && self.problem.is_none() {
-            self.after_commit(move || cluster.deactivate(activation));
+            self.after_commit(stop);
         } else if !self.is_interrupted {
-            cluster.deactivate(activation);
+            stop();
         }
     }
 }

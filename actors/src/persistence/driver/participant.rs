@@ -18,13 +18,12 @@ use tokio::sync::oneshot;
 pub(crate) use self::next::PartCaller;
 use self::next::{InDoubt, Next};
 use super::actions::Actions;
-use super::io::Io;
+use super::keyed::{begin_keyed, key_too_long};
 use super::permit::TurnPermit;
 use super::pipeline::Pipeline;
 use super::readers::Readers;
-use super::turns::{begin_keyed, key_too_long};
 use super::waiter::{PreparedPart, result_of_call};
-use super::{Caller, CommitWaiter, Executor, Input, KeyedStep, WaiterKind};
+use super::{Caller, CommitWaiter, Executor, Input, Io, KeyedStep, WaiterKind};
 use crate::call::atomic::{AtomicCall, Probe, Visit, cancelled, is_refusal, nothing_saved, refused_by};
 use crate::call::awaited::GrainMethod;
 use crate::call::storage_error::{after_activation, read_error};
@@ -301,11 +300,10 @@ impl Participant<'_> {
             return;
         }
         // The grain need not wait for that answer, since its own part is stored.
-        let node = Arc::clone(self.backend.node());
-        let activation = self.backend.activation;
-        self.backend.node().runtime.spawn(async move {
+        let replier = self.backend.replier();
+        self.backend.runtime().spawn(async move {
             let answer = if_stored.await;
-            publications.unwrap_or_default().answer_after_publications(&node, activation, reply, deadline, answer);
+            replier.answer_after(publications.unwrap_or_default().publications, reply, deadline, answer);
         });
     }
 

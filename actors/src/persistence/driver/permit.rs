@@ -1,13 +1,13 @@
 //! Holds the permit of a turn, from before its beginning until its commit has ended.
 //!
-//! The cell puts the permit into the pipeline before the turn. The end of the turn moves it to the waiter of the commit,
-//! or drops it if there is none. A message that leads to no turn has to [release](super::Pipeline::release_permit) it.
+//! The cell puts the permit into the pipeline before the turn. The end of the turn moves it to the waiter of the
+//! commit, or drops it if there is none. A message that leads to no turn has to
+//! [release](super::Pipeline::release_permit) it.
 
 use tokio::sync::oneshot;
 
-use super::Driver;
 use crate::call::Envelope;
-use crate::node::{AdmissionPermit, Permit, Work};
+use crate::node::{AdmissionPermit, Permit};
 use crate::persistence::backend::GrainBackend;
 
 /// Lets one turn run.
@@ -26,32 +26,6 @@ pub(super) struct LimitPermits {
     pub(super) _of_kind: Option<Permit>,
     /// Closing it ends the task that holds the permit for isolation.
     pub(super) _isolation: Option<oneshot::Receiver<()>>,
-}
-
-impl Driver {
-    /// The work of a keyed call, or of the first part of an atomic call.
-    #[inline]
-    pub(crate) fn work_of_wrapped<'a>(&'a self, method: &'a str, message: &Envelope) -> Work<'a> {
-        Work::call(&self.backend.grain.kind, method, message.origin.deadline)
-            .with_own_queue(self.pipeline.serves_from_memory())
-    }
-
-    /// The permit for a save within the running turn.
-    pub(super) fn permit_for_save(&self) -> TurnPermit {
-        let held = self.pipeline.lock().permit.as_mut().and_then(|permit| permit.admission.take());
-        let mut permit = held.unwrap_or_else(|| self.backend.count_running(|work| work));
-        permit.resume();
-        TurnPermit { admission: Some(permit), limits: None }
-    }
-
-    /// Takes the permit of background work that has awaited something. Any number of such turns can end together, so
-    /// their commits have to [wait](Self::commit_when_admitted). A grain that may have to move cannot.
-    #[inline]
-    pub(super) fn take_if_delayed(&self, held: &mut Option<TurnPermit>) -> Option<AdmissionPermit> {
-        held.as_mut()?
-            .admission
-            .take_if(|permit| permit.is_suspended() && permit.may_delay_commit() && !self.is_movable)
-    }
 }
 
 impl TurnPermit {

@@ -24,6 +24,7 @@ use super::waiter::{CommitWaiter, ReadVerdict, WaiterKind};
 use super::{Effect, Input, Machine, Out};
 use crate::call::{EarlierCommits, Envelope, Reply, ReplyTo};
 use crate::node::AdmissionPermit;
+use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
 
 pub(crate) struct Pipeline {
@@ -32,7 +33,7 @@ pub(crate) struct Pipeline {
     is_closed: AtomicBool,
     /// Mirrors whether there are earlier commits or a postponed hook, so that most turns begin without the lock.
     may_delay_turn: AtomicBool,
-    /// Mirrors the machine too.
+    /// Mirrors [`Machine::serves_from_memory`].
     serves_from_memory: AtomicBool,
     /// See [`expedite_commits`](Self::expedite_commits).
     is_expedited: AtomicBool,
@@ -299,12 +300,12 @@ impl Pipeline {
     }
 
     #[inline]
-    pub(super) fn update_mirrors(&self, inner: &PipelineState) {
+    fn update_mirrors(&self, inner: &PipelineState) {
         self.may_delay_turn.store(inner.earlier.is_some() || inner.startup == Startup::Postponed, Ordering::Release);
         self.serves_from_memory.store(inner.machine.serves_from_memory(), Ordering::Relaxed);
     }
 
-    /// Lets turns succeed again after some were undone. Call it between turns, once the driver has settled.
+    /// Lets turns succeed again after some were undone. Call it between turns, once the pipeline has settled.
     pub(crate) fn resume(&self) {
         let mut inner = self.lock();
         if !inner.machine.resume() {
@@ -314,10 +315,96 @@ impl Pipeline {
         if let Some(earlier) = inner.earlier.take() {
             earlier.send_replace(EarlierCommits::Failed);
         }
-        self.publish(&mut inner);
+        self.notify_observers(&mut inner);
     }
 
-    /// Feeds an input to the machine. The caller has to [publish](Self::publish) the result before it unlocks.
+    /// Ends the postponement. The caller has to run `on_activate` now.
+    pub(crate) fn require_start(&self) {
+        let mut inner = self.lock();
+        inner.startup = Startup::Required;
+        self.update_mirrors(&inner);
+    }
+
+    /// Returns `false` if a read is already waiting.
+    #[cfg(feature = "serde")]
+    pub(crate) fn postpone_start(&self) -> bool {
+        let mut inner = self.lock();
+        if inner.startup == Startup::Undecided {
+            inner.startup = Startup::Postponed;
+            self.update_mirrors(&inner);
+        }
+        inner.startup == Startup::Postponed
+    }
+
+    /// Sets the state that the grain has loaded.
+    #[cfg(feature = "serde")]
+    pub(crate) fn set_snapshot(&self, loaded: Snapshot) {
+        let mut inner = self.lock();
+        inner.machine.set_snapshot(loaded);
+        inner.has_state = true;
+        self.update_mirrors(&inner);
+    }
+
+    /// Begins the transactional turn of a change, and returns the state from which it starts.
+    ///
+    /// A change that cannot use its turn starts from the [latest snapshot](Self::latest_snapshot) instead. Its turn
+    /// begins in [`end_change`](super::Driver::end_change), if there is something to save.
+    #[cfg(feature = "serde")]
+    pub(crate) fn begin_change(&self) -> Option<Snapshot> {
+        let mut inner = self.lock();
+        inner.turn.get_or_insert_default();
+        inner.machine.snapshot().cloned()
+    }
+
+    /// Like [`begin_change`](Self::begin_change), for a turn that [keeps the state](OpenTurn::keeps_state).
+    #[cfg(feature = "serde")]
+    pub(crate) fn begin_job_turn(&self) -> Option<Snapshot> {
+        let mut inner = self.lock();
+        inner.turn.get_or_insert_default().keeps_state = true;
+        inner.machine.snapshot().cloned()
+    }
+
+    /// Returns `false` if the end of the turn has to be an input of the machine.
+    #[inline]
+    pub(super) fn end_without_commit(
+        &self,
+        inner: &mut PipelineState,
+        turn: Option<&mut OpenTurn>,
+        has_returned: bool,
+    ) -> bool {
+        let is_done = match turn {
+            None => inner.machine.end_plain_turn(wall_clock),
+            Some(turn) if has_returned && turn.problem.is_none() => {
+                inner.machine.end_turn_in_memory(&mut turn.transaction, wall_clock)
+            }
+            Some(_) => false,
+        };
+        if is_done {
+            inner.permit = None;
+            self.update_mirrors(inner);
+        }
+        is_done
+    }
+
+    /// Drops the callers and the work of an activation that has ended.
+    pub(super) fn clear(&self) {
+        let mut inner = self.lock();
+        let replies: Vec<_> = inner.machine.callers().map(CommitWaiter::take_reply).collect();
+        let turn = inner.turn.take();
+        let waiting = std::mem::take(&mut inner.waiting);
+        inner.permit = None;
+        // Cached references may keep this pipeline alive.
+        inner.machine.free_key_filter();
+        inner.key_filter_memory = None;
+        // Their destructors must not run under the lock.
+        drop(inner);
+        drop(replies);
+        drop(turn);
+        drop(waiting);
+    }
+
+    /// Feeds an input to the machine. The caller has to [notify the observers](Self::notify_observers) before it
+    /// unlocks.
     #[inline]
     pub(super) fn step(&self, inner: &mut PipelineState, environment: Environment<'_>, input: Input, out: &mut Out) {
         let was_in_doubt = inner.machine.is_in_doubt();
@@ -338,7 +425,7 @@ impl Pipeline {
 
     /// Shows the state to those who read it without the lock.
     #[inline]
-    pub(super) fn publish(&self, inner: &mut PipelineState) {
+    pub(super) fn notify_observers(&self, inner: &mut PipelineState) {
         inner.notify_waiters();
         self.update_mirrors(inner);
     }

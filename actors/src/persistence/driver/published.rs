@@ -83,7 +83,7 @@ impl Driver {
             None => self.position_in(topic).await?,
         };
         let activated = self.pipeline.lock().machine.activated().unwrap_or_else(wall_clock);
-        let suspect_until = activated.min(self.backend.node().view.last_departure());
+        let suspect_until = activated.min(self.node().view.last_departure());
         Ok(SubscriberState { position, deferred, suspect_until })
     }
 
@@ -93,7 +93,7 @@ impl Driver {
         let Some(update) = cache.begin_read(&topic.identity) else { return };
         let this = Arc::clone(self);
         let topic = topic.clone();
-        let read = self.backend.node().runtime.spawn(async move {
+        let read = self.node().runtime.spawn(async move {
             this.pipeline.settled().await;
             let keys = SubscriberKeys::new(&this.backend.grain, &topic);
             let rows = this.backend.storage.first_rows(keys.range(), SubscriberKeys::ROWS).await;

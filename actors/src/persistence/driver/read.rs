@@ -29,12 +29,8 @@ impl Driver {
         scan: Option<RowScan>,
     ) -> Result<(Option<Record>, Option<Rows>), StorageError> {
         self.pipeline.settled().await;
-        let keys = self
-            .backend
-            .cluster
-            .activation_handle(self.backend.activation)
-            .map(|it| it.queued_keys())
-            .unwrap_or_default();
+        let keys =
+            self.cluster.activation_handle(self.backend.activation).map(|it| it.queued_keys()).unwrap_or_default();
         let mut scans = Vec::new();
         if !keys.is_empty() {
             let (ranges, limit) = self.pipeline.lock().machine.look_up_with_load(keys);

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use gristmill_core::request::Failure;
 use tokio::sync::{Notify, SetOnce};
 
-use super::deletion::JobHooks;
+use super::job_hooks::JobHooks;
 
 /// The default is that of a trait grain, which has none. The flags are not boxed, because each call reads them.
 #[derive(Default)]
@@ -26,7 +26,7 @@ struct Signals {
     /// The failure of the reads that are in flight when the activation ends.
     ended: SetOnce<Failure>,
     /// See [`Watched::Jobs`].
-    changed: Notify,
+    jobs_changed: Notify,
     /// See [`Watched::State`].
     state_changed: Notify,
     job_hooks: OnceLock<Weak<dyn JobHooks>>,
@@ -123,7 +123,7 @@ impl Readers {
     fn signal(&self, watched: Watched) -> Option<&Notify> {
         let signals = self.signals.as_ref()?;
         Some(match watched {
-            Watched::Jobs => &signals.changed,
+            Watched::Jobs => &signals.jobs_changed,
             Watched::State => &signals.state_changed,
         })
     }

@@ -90,11 +90,7 @@ impl Recovery<'_> {
         let is_in_memory = inner.machine.durability() != Some(Durability::Stored) && !inner.machine.has_deleted();
         if self.memory.take() && is_in_memory && !self.memory.is_arriving() {
             drop(inner);
-            self.backend.node().telemetry.report_loss(
-                Loss::MemoryState,
-                &self.backend.grain,
-                &"its activation has ended",
-            );
+            self.backend.telemetry().report_loss(Loss::MemoryState, &self.backend.grain, &"its activation has ended");
         }
     }
 
@@ -110,7 +106,7 @@ pub(super) fn report(backend: &GrainBackend, event: Event<StorageError>) {
         Event::Retried(error) => (error, "changes could not be stored, and are retried"),
     };
     let error = GrainError::from(after_activation(error));
-    let node = backend.node();
-    warn_throttled!(node, identity = %backend.grain, %error, "{problem}");
-    node.telemetry.failure(&backend.grain, "", Outcome::Failed, &error);
+    let telemetry = backend.telemetry();
+    warn_throttled!(in telemetry, identity = %backend.grain, %error, "{problem}");
+    telemetry.failure(&backend.grain, "", Outcome::Failed, &error);
 }

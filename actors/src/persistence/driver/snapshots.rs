@@ -57,7 +57,7 @@ impl Driver {
     /// Like [`await_snapshot`](Self::await_snapshot), and then waits until the member holds its lease.
     pub(crate) async fn readable_snapshot(self: &Arc<Self>) -> Option<Snapshot> {
         let snapshot = self.await_snapshot().await?;
-        self.backend.cluster.lease().held().await;
+        self.cluster.lease().held().await;
         (!self.readers.is_discarded()).then_some(snapshot)
     }
 
@@ -85,31 +85,6 @@ impl Driver {
                 other => return other,
             }
         }
-    }
-
-    /// Sets the state that the grain has loaded.
-    pub(crate) fn set_snapshot(&self, loaded: Snapshot) {
-        let mut inner = self.pipeline.lock();
-        inner.machine.set_snapshot(loaded);
-        inner.has_state = true;
-        self.pipeline.update_mirrors(&inner);
-    }
-
-    /// Begins the transactional turn of a change, and returns the state from which it starts.
-    ///
-    /// A change that cannot use its turn starts from the [latest snapshot](super::Pipeline::latest_snapshot) instead. Its turn
-    /// begins in [`end_change`](Self::end_change), if there is something to save.
-    pub(crate) fn begin_change(&self) -> Option<Snapshot> {
-        let mut inner = self.pipeline.lock();
-        inner.turn.get_or_insert_default();
-        inner.machine.snapshot().cloned()
-    }
-
-    /// Like [`begin_change`](Self::begin_change), for a turn that [keeps the state](super::OpenTurn::keeps_state).
-    pub(crate) fn begin_job_turn(&self) -> Option<Snapshot> {
-        let mut inner = self.pipeline.lock();
-        inner.turn.get_or_insert_default().keeps_state = true;
-        inner.machine.snapshot().cloned()
     }
 
     /// Records the state of a change that has succeeded, and its new record with the changes of its index entries.
@@ -221,7 +196,7 @@ mod tests {
             Driver::new(Driver::storage_or_none(None), cluster, grain, activation)
                 .for_struct_grain(Durability::Memory, false),
         );
-        driver.set_snapshot(Snapshot::new(1));
+        driver.pipeline.set_snapshot(Snapshot::new(1));
         assert!(driver.stored_snapshot(Instant::now()).is_some());
 
         driver.end_reads(Driver::stopping());

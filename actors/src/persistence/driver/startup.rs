@@ -80,27 +80,10 @@ impl Driver {
         let rows = self.backend.storage.first_rows_of_each(ranges, 1).await.ok()?;
         Some(Entry::all(rows).any(|entry| entry.call.next <= now && entry.call.method != Reserved::Deferred.name()))
     }
-
-    /// Ends the postponement. The caller has to run `on_activate` now.
-    pub(crate) fn require_start(&self) {
-        let mut inner = self.pipeline.lock();
-        inner.startup = Startup::Required;
-        self.pipeline.update_mirrors(&inner);
-    }
 }
 
 #[cfg(feature = "serde")]
 impl Driver {
-    /// Returns `false` if a read is already waiting.
-    pub(crate) fn postpone_start(&self) -> bool {
-        let mut inner = self.pipeline.lock();
-        if inner.startup == Startup::Undecided {
-            inner.startup = Startup::Postponed;
-            self.pipeline.update_mirrors(&inner);
-        }
-        inner.startup == Startup::Postponed
-    }
-
     /// Makes the grain start without a call in its mailbox.
     pub(crate) fn request_start(&self) {
         let mut inner = self.pipeline.lock();
@@ -109,6 +92,6 @@ impl Driver {
             return;
         }
         drop(inner);
-        self.backend.enqueue_hint(Envelope::start());
+        self.enqueue_hint(Envelope::start());
     }
 }

@@ -4,7 +4,7 @@ use std::mem::take;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use gristmill_core::transaction::{IdempotencyKey, MAX_KEY_BYTES, NewData, Scan, StoredCall, StoredTrace, keys};
+use gristmill_core::transaction::{IdempotencyKey, NewData, Scan, StoredCall, StoredTrace, keys};
 use gristmill_messages::{Payload, logging};
 use gristmill_storage::{Reminder, RowChange, StorageError};
 use smol_str::SmolStr;
@@ -12,28 +12,17 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::actions::CommitStatus;
+use super::keyed::{KeyedStep, begin_keyed, key_too_long};
 use super::open_turn::OpenTurn;
 use super::permit::TurnPermit;
-use super::pipeline::{Pipeline, PipelineState};
-use super::{CommitWaiter, Driver, Executor, Input, Lookup, WaiterKind};
+use super::pipeline::PipelineState;
+use super::{Caller, CommitWaiter, Driver, Executor, Input, Lookup, WaiterKind};
 use crate::call::metadata::Values;
 use crate::call::storage_error::read_error;
 use crate::call::trace::w3c;
-use crate::call::{Envelope, ErrorCode, GrainError, KeyedCall, Origin, Reply, ReplyTo, Running};
-use crate::node::index;
+use crate::call::{Envelope, GrainError, KeyedCall, Origin, Reply, ReplyTo, Running};
+use crate::node::{AdmissionPermit, Work, index};
 use crate::persistence::index_status::scan_entries;
-use crate::runtime::clock::wall_clock;
-
-/// The caller of a turn.
-#[derive(Default)]
-pub(crate) struct Caller {
-    pub(crate) reply: ReplyTo,
-    pub(crate) deadline: Option<Instant>,
-    /// It has sent a one-way message, so it learns of no error.
-    pub(crate) is_one_way: bool,
-    /// The id by which it can cancel its part of an atomic call, or 0.
-    pub(crate) hop: u32,
-}
 
 /// The information that the cell needs after a turn.
 #[derive(Debug, Clone, Copy, Default)]
@@ -42,15 +31,6 @@ pub(crate) struct TurnEnd {
     pub(crate) is_pending: bool,
     /// See [`Driver::take_reload`].
     pub(crate) must_reload: bool,
-}
-
-/// The next step for a call with an idempotency key.
-pub(crate) enum KeyedStep {
-    Runs,
-    /// The driver replies to the call.
-    Duplicate,
-    /// See [`Driver::look_up`].
-    NeedsLookup,
 }
 
 impl Driver {
@@ -135,7 +115,7 @@ impl Driver {
             if missing == 0 {
                 return true;
             }
-            let Some(permit) = self.backend.node().memory.reserve_for_key_filter(missing) else { return false };
+            let Some(permit) = self.node().memory.reserve_for_key_filter(missing) else { return false };
             match held {
                 Some(held) => held.merge(permit),
                 None => *held = Some(permit),
@@ -203,14 +183,13 @@ impl Driver {
     async fn stored_index_entries(self: &Arc<Self>) -> Result<Vec<Bytes>, StorageError> {
         let record = self.load().await?;
         // Any node deletes a grain that cannot activate, but only a host of its kind has the index functions.
-        if record.is_some() && !self.backend.node().me.kinds.contains(&*self.backend.grain.kind) {
+        if record.is_some() && !self.node().me.kinds.contains(&*self.backend.grain.kind) {
             return self
                 .pipeline
                 .record_failure(Box::pin(scan_entries(&self.backend.storage, &self.backend.grain)).await);
         }
 
-        let indexes =
-            self.backend.node().config.indexes.iter().filter(|index| index.id.kind == self.backend.grain.kind);
+        let indexes = self.node().config.indexes.iter().filter(|index| index.id.kind == self.backend.grain.kind);
         let name = &self.backend.grain.identity;
         let mut entries = index::entries(self.telemetry(), indexes.clone(), name, record.as_ref());
         entries.extend(index::entries_of_versions(self.telemetry(), indexes, name, record.as_ref()));
@@ -245,7 +224,8 @@ impl Driver {
         }
     }
 
-    /// Restores the reminders after a rejected deletion. Call it once the driver has [settled](Pipeline::settled).
+    /// Restores the reminders after a rejected deletion. Call it once the pipeline has
+    /// [settled](super::Pipeline::settled).
     pub(crate) async fn restore_reminders(&self, reminders: Vec<Reminder>) {
         // After a failed commit, the grain may have been deleted anyway.
         if self.pipeline.lock().machine.is_broken() {
@@ -266,6 +246,30 @@ impl Driver {
         }
     }
 
+    /// The work of a keyed call, or of the first part of an atomic call.
+    #[inline]
+    pub(crate) fn work_of_wrapped<'a>(&'a self, method: &'a str, message: &Envelope) -> Work<'a> {
+        Work::call(&self.backend.grain.kind, method, message.origin.deadline)
+            .with_own_queue(self.pipeline.serves_from_memory())
+    }
+
+    /// The permit for a save within the running turn.
+    fn permit_for_save(&self) -> TurnPermit {
+        let held = self.pipeline.lock().permit.as_mut().and_then(|permit| permit.admission.take());
+        let mut permit = held.unwrap_or_else(|| self.backend.count_running(|work| work));
+        permit.resume();
+        TurnPermit { admission: Some(permit), limits: None }
+    }
+
+    /// Takes the permit of background work that has awaited something. Any number of such turns can end together, so
+    /// their commits have to [wait](Self::commit_when_admitted). A grain that may have to move cannot.
+    #[inline]
+    fn take_if_delayed(&self, held: &mut Option<TurnPermit>) -> Option<AdmissionPermit> {
+        held.as_mut()?
+            .admission
+            .take_if(|permit| permit.is_suspended() && permit.may_delay_commit() && !self.is_movable)
+    }
+
     /// Ends the running turn. The reply is sent once this turn and all earlier ones have committed. Without a
     /// permit, its commit is counted as work of `message`.
     pub(crate) fn end_turn(
@@ -280,27 +284,12 @@ impl Driver {
         if let Some(turn) = turn.as_mut().filter(|turn| turn.stops) {
             turn.stop_grain(&self.backend, answer.is_ok());
         }
-        let is_done = match &mut turn {
-            None => inner.machine.end_plain_turn(wall_clock),
-            Some(turn) if answer.is_ok() && turn.problem.is_none() => {
-                inner.machine.end_turn_in_memory(&mut turn.transaction, wall_clock)
-            }
-            Some(_) => false,
-        };
-        if is_done {
-            inner.permit = None;
-            self.pipeline.update_mirrors(&inner);
+        if self.pipeline.end_without_commit(&mut inner, turn.as_deref_mut(), answer.is_ok()) {
             if let Some(actions) = turn.as_mut().and_then(|turn| turn.actions.take()) {
                 actions.run(CommitStatus::Confirmed);
                 drop(inner);
                 self.readers.turn_ended(keeps_state);
-                actions.answer_after_publications(
-                    self.backend.node(),
-                    self.backend.activation,
-                    reply,
-                    deadline,
-                    answer,
-                );
+                self.backend.replier().answer_after(actions.publications, reply, deadline, answer);
                 return TurnEnd::default();
             }
             drop(inner);
@@ -345,7 +334,7 @@ impl Driver {
     }
 
     /// Returns `true` if the grain must be recreated because it holds changes in memory that were rolled back. Call it
-    /// once the driver has [settled](Pipeline::settled).
+    /// once the pipeline has [settled](super::Pipeline::settled).
     pub(crate) fn take_reload(&self) -> bool {
         let mut inner = self.pipeline.lock();
         if !take(&mut inner.must_reload) {
@@ -354,34 +343,6 @@ impl Driver {
         inner.has_state = false;
         inner.machine.is_open()
     }
-}
-
-/// See [`Driver::begin_keyed`].
-pub(super) fn begin_keyed(
-    pipeline: &Pipeline,
-    executor: &dyn Executor,
-    key: &IdempotencyKey,
-    caller: &mut ReplyTo,
-    deadline: Option<Instant>,
-) -> KeyedStep {
-    let inner = pipeline.lock();
-    if inner.machine.needs_lookup(key) {
-        return KeyedStep::NeedsLookup;
-    }
-
-    let waiter = CommitWaiter::new(deadline, WaiterKind::Call(caller.take(), Reply::empty()));
-    let Some(runs) = executor.submit(inner, Input::KeyedCall(key.clone(), waiter)).keyed else {
-        return KeyedStep::Duplicate;
-    };
-    *caller = runs;
-    pipeline.lock().turn = Some(Box::new(OpenTurn { key: Some(key.clone()), ..OpenTurn::default() }));
-    KeyedStep::Runs
-}
-
-#[cold]
-pub(super) fn key_too_long(key: &str) -> GrainError {
-    let problem = format!("the idempotency key has {} bytes; the limit is about {MAX_KEY_BYTES}", key.len());
-    GrainError::new(ErrorCode::InvalidArgument, problem)
 }
 
 /// Deactivates a grain whose save was dropped, because its memory may differ from what is stored.

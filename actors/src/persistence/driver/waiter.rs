@@ -15,13 +15,24 @@ use crate::call::{ErrorCode, GrainError, Reply, ReplyTo};
 use crate::persistence::backend::GrainBackend;
 use crate::telemetry::unhandled::ErrorSource;
 
+/// The caller of a turn.
+#[derive(Default)]
+pub(crate) struct Caller {
+    pub(crate) reply: ReplyTo,
+    pub(crate) deadline: Option<Instant>,
+    /// It has sent a one-way message, so it learns of no error.
+    pub(crate) is_one_way: bool,
+    /// The id by which it can cancel its part of an atomic call, or 0.
+    pub(crate) hop: u32,
+}
+
 /// A caller that is waiting for the machine's verdict.
 pub(super) struct CommitWaiter {
     pub(super) deadline: Option<Instant>,
     pub(super) kind: WaiterKind,
     pub(super) actions: Option<Box<Actions>>,
     pub(super) permit: TurnPermit,
-    /// See [`Caller::hop`](super::Caller::hop).
+    /// See [`Caller::hop`].
     #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains have parts"))]
     pub(super) hop: u32,
 }
@@ -65,8 +76,8 @@ impl CommitWaiter {
             WaiterKind::Call(reply, own) => reply.answer(result_of_call(own, verdict)),
             WaiterKind::OneWay(own) => {
                 if let Err(error) = result_of_call(own, verdict) {
-                    backend.node().telemetry.failure(&backend.grain, "", Outcome::of(&error), &error);
-                    backend.node().telemetry.unhandled(ErrorSource::OneWay, &backend.grain, "", &error);
+                    backend.telemetry().failure(&backend.grain, "", Outcome::of(&error), &error);
+                    backend.telemetry().unhandled(ErrorSource::OneWay, &backend.grain, "", &error);
                 }
             }
             WaiterKind::Save { done, .. } => answer_save(done, verdict),

@@ -31,7 +31,7 @@ pub use crate::telemetry::statistics::{CallCounts, Failure, Level, Minute, Note,
 use gristmill_core::Member;
 use gristmill_messages::{ClusterIdentity, MemberId};
 
-use crate::call::reserved::{DRAINED, is_reserved};
+use crate::call::reserved::{DRAINED, is_reserved_kind};
 use crate::node::context::ClusterContext;
 use crate::runtime::boxed::SyncFuture;
 use crate::system::admin::request;
@@ -90,7 +90,7 @@ impl ClusterContext {
 
 /// The application's kinds that a member hosts, excluding the library's internal ones.
 pub fn kinds(member: &Member) -> impl Iterator<Item = &str> {
-    member.kinds.iter().map(|kind| kind.as_str()).filter(|kind| !is_reserved(kind))
+    member.kinds.iter().map(|kind| kind.as_str()).filter(|kind| !is_reserved_kind(kind))
 }
 
 /// Whether a member was [drained](crate::Operator::drain).

@@ -27,7 +27,7 @@ use super::announcer::{Announcement, MAX_ANNOUNCEMENTS, announce};
 use super::protocol::{Deactivation, DrainRequest, DrainResponse};
 use super::transfer::{self, answer_fetch, fetch};
 use crate::call::outcome::Outcome;
-use crate::call::reserved::{BULK_HANDOVER, STORED_TOPIC_KIND, TOPIC_KIND, is_reserved};
+use crate::call::reserved::{BULK_HANDOVER, STORED_TOPIC_KIND, TOPIC_KIND, is_reserved_kind};
 use crate::call::{ActivationHandle, Ended};
 use crate::grain::{GrainContext, Kind};
 use crate::node::context::ClusterContext;
@@ -387,7 +387,7 @@ impl Activator for Directory {
         let _runtime = enter_unless_current(&node.runtime);
         self.with(node, |inner| {
             // The library's other grains keep no stored state in memory.
-            let may_be_stale = |kind: &str| !is_reserved(kind) || kind == STORED_TOPIC_KIND;
+            let may_be_stale = |kind: &str| !is_reserved_kind(kind) || kind == STORED_TOPIC_KIND;
             let kinds = inner.kinds.keys().filter(|kind| may_be_stale(kind.as_str())).cloned().collect();
             inner.step(node, InternalInput::Discard { kinds, merge })
         });

@@ -15,7 +15,7 @@ use gristmill_messages::ClusterIdentity;
 use gristmill_storage::Record;
 use gristmill_storage::internal::version;
 
-use crate::call::reserved::{SWEEPER_KIND, is_reserved};
+use crate::call::reserved::{SWEEPER_KIND, is_reserved_kind};
 use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::node::store::ControlStore;
@@ -41,7 +41,7 @@ pub(super) async fn compare(
     let own = &members.iter().find(|member| member.id == me)?.kinds;
     let shares_kinds = |other: &&Member| {
         let mut shared = own.intersection(&other.kinds).map(KindName::as_str);
-        other.id < me && other.kinds.contains(SWEEPER_KIND) && shared.any(|kind| !is_reserved(kind))
+        other.id < me && other.kinds.contains(SWEEPER_KIND) && shared.any(|kind| !is_reserved_kind(kind))
     };
     let peers: Vec<_> = members.iter().filter(shares_kinds).collect();
     if peers.is_empty() || node.config.downing == Downing::Off {

@@ -11,7 +11,7 @@ use fnv::FnvBuildHasher;
 use gristmill_messages::ClusterIdentity;
 
 use crate::call::outcome::Outcome;
-use crate::call::reserved::is_reserved;
+use crate::call::reserved::is_reserved_kind;
 use crate::runtime::sharded::Sharded;
 use crate::runtime::sync::lock;
 use crate::telemetry::statistics::histogram::AtomicCounts;
@@ -86,7 +86,7 @@ impl Calls {
 
     /// Returns the totals by kind, excluding reserved kinds.
     pub(crate) fn totals(&self) -> BTreeMap<String, CallCounts> {
-        let slots = self.slots.iter().filter_map(OnceLock::get).filter(|slot| !is_reserved(&slot.kind));
+        let slots = self.slots.iter().filter_map(OnceLock::get).filter(|slot| !is_reserved_kind(&slot.kind));
         slots.map(|slot| (slot.kind.to_string(), AtomicCounts::sum(slot.shards.iter()))).collect()
     }
 

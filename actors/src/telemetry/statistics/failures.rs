@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use gristmill_messages::ClusterIdentity;
 
 use crate::call::outcome::Outcome;
-use crate::call::reserved::is_reserved;
+use crate::call::reserved::is_reserved_kind;
 use crate::runtime::sync::lock;
 use crate::telemetry::statistics::{push_bounded, time_of_day, truncated};
 
@@ -72,7 +72,7 @@ impl Failures {
     /// Records a failure without blocking. It is dropped if the list is locked.
     #[cold]
     pub(crate) fn add(&self, grain: &ClusterIdentity, method: &str, outcome: Outcome, error: &dyn Display) {
-        if is_reserved(&grain.kind) || grain.validate().is_err() {
+        if is_reserved_kind(&grain.kind) || grain.validate().is_err() {
             return;
         }
         let at = time_of_day();

@@ -18,6 +18,7 @@ use super::histogram::{AtomicCounts, CallCounts, WindowStarts};
 use super::live::{LiveCounters, LiveCounts};
 use super::top::{HotGrain, SlowCall, TopGrains};
 use crate::call::outcome::Outcome;
+use crate::call::reserved::is_reserved_name;
 use crate::call::{ErrorCode, GrainError};
 use crate::runtime::sharded::Sharded;
 use crate::runtime::sync::lock;
@@ -236,7 +237,7 @@ impl KindCounters {
 
     #[inline(never)]
     fn probe(&self, method: &SmolStr, error: Option<&GrainError>) -> Option<&MethodCounters> {
-        if method.starts_with('+') {
+        if is_reserved_name(method) {
             return None;
         }
         let new = |method| Box::new(MethodCounters { method, ..MethodCounters::default() });

@@ -215,7 +215,8 @@ fn components_and_features_do_not_import_their_driver() {
     };
     assert!(imports_driver("driver::turns"));
     assert!(!imports_driver("backend"));
-    for name in ["pipeline", "readers", "memory", "flusher", "recovery", "participant"] {
+    let components = ["pipeline", "readers", "memory", "actions", "keyed", "open_turn", "permit", "waiter"];
+    for name in components.into_iter().chain(["flusher", "recovery", "participant"]) {
         assert!(!imports_driver(&format!("driver::{name}")), "{name}");
     }
 }

@@ -132,7 +132,7 @@ impl Changes {
 
         // While a change waits, its open turn lets a draining grain accept reads.
         let needs_turn = method.has_context || method.is_async || self.jobs.is_some();
-        *snapshot = if needs_turn { driver.begin_change() } else { driver.pipeline.latest_snapshot() };
+        *snapshot = if needs_turn { driver.pipeline.begin_change() } else { driver.pipeline.latest_snapshot() };
         let current = Current::of(snapshot.as_ref())?;
         if let Some(jobs) = &self.jobs
             && let Some(caller) = call.envelope().origin.metadata.calling_job()
@@ -261,6 +261,6 @@ pub(crate) async fn activate(
     driver: &Arc<Driver>,
 ) -> Result<Box<dyn AnyView>, GrainError> {
     let view = definition.view(context, driver)?;
-    driver.set_snapshot(Current::load(definition, view.scope()).await?.into_snapshot());
+    driver.pipeline.set_snapshot(Current::load(definition, view.scope()).await?.into_snapshot());
     Ok(view)
 }

@@ -27,7 +27,7 @@ impl JobHost {
             let problem = format!("`{name}` is a job, which cannot be called directly: a turn has to send it");
             return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
         };
-        let snapshot = self.activation.driver.begin_job_turn();
+        let snapshot = self.activation.driver.pipeline.begin_job_turn();
         let current = Current::of(snapshot.as_ref())?;
         let mut jobs = current.jobs.as_deref().cloned().unwrap_or_default();
         self.in_turn(|turn| jobs.start(call, turn))?.map_err(GrainError::internal)?;
@@ -46,7 +46,7 @@ impl JobHost {
     pub(crate) fn handle(self: &Arc<Self>, call: &Call<'_>, view: &dyn AnyView) -> Result<Reply, GrainError> {
         let mut message: Message = call.decode_unnamed()?;
 
-        let snapshot = self.activation.driver.begin_job_turn();
+        let snapshot = self.activation.driver.pipeline.begin_job_turn();
         let current = Current::of(snapshot.as_ref())?;
 
         let mut jobs = current.jobs.as_deref().cloned().unwrap_or_default();

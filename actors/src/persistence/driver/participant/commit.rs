@@ -42,7 +42,7 @@ pub(super) async fn commit_all(
 /// The caller retries the whole call, so the commit does not keep all its grains waiting for the end of an outage.
 async fn send(backend: &GrainBackend, commits: &[Commit], deadline: Instant) -> Result<(), StorageError> {
     let storage = backend.storage.on_behalf_of(StorageCaller { deadline: Some(deadline), ..StorageCaller::default() });
-    let committed = backend.node().departure.during(Activity::Commits, storage.commit_all(commits)).await;
+    let committed = backend.departure().during(Activity::Commits, storage.commit_all(commits)).await;
     committed.unwrap_or_else(|| Err(StorageError::Failed("this member has withdrawn".into())))
 }
 
@@ -59,7 +59,7 @@ const fn is_rejected_statement(error: &StorageError) -> bool {
 fn report_visit_order(backend: &GrainBackend, commits: &[Commit], error: &StorageError) {
     let order: Vec<_> = commits.iter().filter_map(|commit| Some(commit.state.as_ref()?.grain.to_string())).collect();
     warn_throttled!(
-        backend.node(),
+        in backend.telemetry(),
         ?order,
         %error,
         "the SQL statements of an atomic call have succeeded only in the order of its grains' kinds and names: reorder \

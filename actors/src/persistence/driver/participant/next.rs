@@ -9,7 +9,6 @@ use gristmill_core::transaction::atomic::{self, Mode, Stage, WaitLimit};
 use gristmill_core::transaction::{CommitError, Write};
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::Sql;
-use smol_str::SmolStr;
 use tokio::time::Instant;
 
 use super::commit::commit_all;
@@ -23,7 +22,6 @@ use crate::call::{Envelope, ErrorCode, GrainError, Reply, Reserved};
 use crate::persistence::backend::GrainBackend;
 use crate::persistence::driver::Caller;
 use crate::persistence::driver::pipeline::Pipeline;
-use crate::request::atomic::hop::Hop;
 use crate::runtime::environment::random_range;
 use crate::runtime::timer::deadline_in;
 use crate::telemetry::warn_throttled;
@@ -71,7 +69,7 @@ impl<'a> Next<'a> {
         message: &'a Envelope,
         caller: &'a dyn PartCaller,
     ) -> Self {
-        let default = || deadline_in(backend.node().config.request_timeout);
+        let default = || deadline_in(backend.request_timeout());
         let deadline = message.origin.deadline.map_or_else(default, |deadline| deadline.end);
         Self { backend, pipeline, caller, message, mode, deadline }
     }
@@ -113,7 +111,7 @@ impl<'a> Next<'a> {
         let is_caller_gone = &|| self.caller.is_gone();
         let mut wait =
             Wait { backend: self.backend, pipeline: self.pipeline, is_caller_gone, next, hop: call.hop, limit };
-        let mut hop = Hop::new(&self.backend.cluster, receiver, SmolStr::new(self.message.origin.trace()));
+        let mut hop = self.backend.hop(receiver, self.message.origin.trace());
         if !hop.is_located() {
             match wait.within_limit(&mut hop.locate().boxed()).await {
                 Some(Ok(())) => {}
@@ -149,12 +147,12 @@ impl<'a> Next<'a> {
     }
 
     fn report(&self, cause: &str) {
-        let node = self.backend.node();
+        let telemetry = self.backend.telemetry();
         let identity = &self.backend.grain;
         let method = &*self.message.message;
-        node.telemetry.metrics.atomic_fences.add(self.mode.needs_fence().into());
-        node.telemetry.failure(identity, method, Outcome::Failed, &cause);
-        warn_throttled!(node, %identity, method, cause, "an attempt of an atomic call got no answer");
+        telemetry.metrics.atomic_fences.add(self.mode.needs_fence().into());
+        telemetry.failure(identity, method, Outcome::Failed, &cause);
+        warn_throttled!(in telemetry, %identity, method, cause, "an attempt of an atomic call got no answer");
     }
 
     async fn commit(&self, call: AtomicCall, write: Option<Box<Write<Sql>>>) -> Result<HopResult, InDoubt> {
@@ -166,7 +164,7 @@ impl<'a> Next<'a> {
         writes.extend(write.map(|write| *write));
 
         let results = atomic::complete(&mut writes, &call.results);
-        let limit = backend.node().peers.local().config().frame_limit;
+        let limit = backend.frame_limit();
         if results.len() + REPLY_OVERHEAD > limit {
             return Ok(Err(too_large(results.len() + REPLY_OVERHEAD, limit)));
         }

@@ -13,7 +13,6 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::call::atomic::Probe;
 use crate::persistence::backend::GrainBackend;
 use crate::persistence::driver::pipeline::Pipeline;
-use crate::request::atomic::hop::probe;
 
 /// Neither a dropped call nor an outage wakes the task.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -61,7 +60,7 @@ impl Wait<'_> {
             let stage = tokio::select! {
                 biased;
                 answer = &mut *answer => return Some(answer),
-                stage = Box::pin(probe(&self.backend.cluster, self.next, question, self.limit.probe_timeout())) => stage,
+                stage = Box::pin(self.backend.probe(self.next, question, self.limit.probe_timeout())) => stage,
             };
             self.limit.waited(began.elapsed(), false);
             if !self.limit.extend(stage) {
@@ -74,7 +73,7 @@ impl Wait<'_> {
     pub(super) async fn cancel<T>(&self, answer: &mut BoxFuture<'_, T>) -> Option<T> {
         let cancellation = async {
             let question = Probe { hop: self.hop, cancels: true };
-            probe(&self.backend.cluster, self.next, question, self.limit.probe_timeout()).await;
+            self.backend.probe(self.next, question, self.limit.probe_timeout()).await;
             pending().await
         };
         tokio::select! {

@@ -6,7 +6,7 @@ use gristmill_core::topology::Topology;
 use gristmill_core::{KindName, Member};
 use gristmill_messages::ClusterIdentity;
 
-use crate::call::reserved::{TOPIC_KIND, is_reserved};
+use crate::call::reserved::{TOPIC_KIND, is_reserved_kind};
 use crate::node::{Node, Role};
 use crate::telemetry::event::{ClusterEvent, Operation};
 use crate::telemetry::statistics::truncated;
@@ -73,7 +73,7 @@ impl OperatorCommand {
 pub(crate) fn may_drain(topology: &Topology, member: &Member) -> Result<(), CommandRefusal> {
     let is_last = |kind: &&str| !topology.members().iter().any(|it| it.id != member.id && it.kinds.contains(*kind));
     let mut last = member.kinds.iter().map(KindName::as_str).filter(is_last);
-    let mut sole_host_of: Vec<_> = last.clone().filter(|kind| !is_reserved(kind)).map(String::from).collect();
+    let mut sole_host_of: Vec<_> = last.clone().filter(|kind| !is_reserved_kind(kind)).map(String::from).collect();
     if sole_host_of.is_empty() && last.any(|kind| kind == TOPIC_KIND) {
         sole_host_of.push(TOPIC_KIND.into());
     }

@@ -10,7 +10,7 @@ use gristmill_messages::MemberId;
 use prost::Message;
 
 use super::diagnostics::Diagnostics;
-use crate::call::reserved::is_reserved;
+use crate::call::reserved::is_reserved_kind;
 use crate::node::context::ClusterContext;
 use crate::node::{MemberInfo, Node, PlacementMessage, Role};
 use crate::runtime::clock::milliseconds;
@@ -170,7 +170,7 @@ pub(crate) async fn report(node: &Arc<Node>, wanted: Wanted) -> NodeReport {
         Some(parts) => parts.placement.ask(PlacementMessage::Count).await.unwrap_or_default(),
         None => Default::default(),
     };
-    let grains = grains.into_iter().filter(|(kind, _)| !is_reserved(kind.as_str()));
+    let grains = grains.into_iter().filter(|(kind, _)| !is_reserved_kind(kind.as_str()));
     let sightings =
         if node.role == Role::Member { sightings(&ClusterContext::new(Arc::clone(node))).await } else { Vec::new() };
 

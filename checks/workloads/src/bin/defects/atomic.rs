@@ -137,7 +137,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
                       storage.scan(&row[..]..&end[..], gristmill_storage::Order::Ascending, 1).await; \
                       let answer: Option<gristmill_core::transaction::StoredAnswer> = \
                       rows.ok().and_then(|mut rows| prost::Message::decode(rows.pop()?.1).ok()); \
-                      answer.map(|it| Reply { message: ATOMIC.into(), data: it.data.into() })\
+                      answer.map(|it| Reply { message: Reserved::Atomic.into(), data: it.data.into() })\
                       .ok_or(GrainError::new(ErrorCode::Unknown, \"\")) }.boxed(); \
                       self.forward(call, write, receiver).await.map_err(|doubt| InDoubt { if_stored, ..doubt }) } $0",
     },

@@ -53,7 +53,7 @@ impl Changes {
         let starts_at_once = node.config.hosting.is_local(&grain.kind)
             || node.singletons.contains(grain)
             || node.failed_starts.contains(grain, self.has_stored_state());
-        let is_postponed = !starts_at_once && driver.postpone_start();
+        let is_postponed = !starts_at_once && driver.pipeline.postpone_start();
         Ok((!is_postponed).then_some(view))
     }
 
@@ -141,7 +141,7 @@ impl Changes {
     }
 
     async fn run_change(&self, hook: &Method, call: Call<'_>, view: &dyn AnyView) -> Result<Reply, GrainError> {
-        let snapshot = self.activation.driver.begin_change();
+        let snapshot = self.activation.driver.pipeline.begin_change();
         let current = Current::of(snapshot.as_ref())?;
         let run = self.activation.definition.hook.ok_or_else(|| no_method(hook.id))?;
         let Changed { state, reply } = run(self.activation.invocation(hook, call, &*current.state, view)).await?;
