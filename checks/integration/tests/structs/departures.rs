@@ -4,13 +4,15 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill::storage::MemoryStorage;
+use gristmill::storage::{MemoryStorage, StorageError};
 use gristmill::{ClusterActor, ClusterConfig, GrainClient as _, Kind, Shutdown, ShutdownError};
 use gristmill_support::log::{capture_log, count_logged};
 use gristmill_testkit::TestCluster;
+use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
 use gristmill_transport::MemoryNetwork;
 use serde::{Deserialize, Serialize};
 use tokio::spawn;
+use tokio::time::sleep;
 
 use crate::{SECOND, becomes, builder};
 
@@ -55,6 +57,8 @@ struct Sleeper;
 
 #[gristmill::grain(memory)]
 impl Sleeper {
+    fn touch(&mut self) {}
+
     async fn hang(&mut self) {
         pending::<()>().await;
     }
@@ -71,8 +75,27 @@ impl Batcher {
     fn send(&mut self) {}
 }
 
-fn kinds() -> [Kind; 4] {
-    [Kind::of::<Room>(), Kind::of::<Sensor>(), Kind::of::<Sleeper>(), Kind::of::<Batcher>().local()]
+#[derive(Default, Clone)]
+struct Session;
+
+#[gristmill::grain(memory)]
+impl Session {
+    fn open(&mut self) {}
+
+    #[call(on_deactivate)]
+    async fn close(&mut self) {
+        sleep(SECOND / 2).await;
+    }
+}
+
+fn kinds() -> [Kind; 5] {
+    [
+        Kind::of::<Session>(),
+        Kind::of::<Room>(),
+        Kind::of::<Sensor>(),
+        Kind::of::<Sleeper>(),
+        Kind::of::<Batcher>().local(),
+    ]
 }
 
 async fn two_members() -> TestCluster {
@@ -143,6 +166,50 @@ async fn shutdown_during_a_drain_leaves_time_for_local_grains() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn shutdown_during_a_drain_speeds_up_queued_hooks() {
+    let mut cluster = two_members().await;
+    let context = cluster.member(1).context().clone();
+    for session in cluster.owned_by(1, SessionClient::KIND).take(600) {
+        SessionClient::new(&context, session.identity).open().await.unwrap();
+    }
+    begin_long_drain(&cluster, 1).await;
+
+    assert_eq!(cluster.shutdown(1).await, Ok(()));
+    assert_eq!(context.metrics().unwrap().failed_deactivations, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn storage_conflict_during_a_drain_stops_the_member() {
+    let storage = FaultyStorage::new(MemoryStorage::new());
+    storage.before(async |operation| match operation {
+        StorageOperation::Load(_) => Err(StorageError::Failed("the database is starting".into())),
+        _ => Ok(()),
+    });
+    let network = MemoryNetwork::new();
+    let start = async |name: &str, host: &str, seed: &str| {
+        let config = ClusterConfig::builder(name).network(Arc::new(network.host(host))).listen(format!("{host}:7"));
+        let config = config.seeds([seed]).storage(storage.clone()).kind(Kind::of::<Sleeper>());
+        ClusterActor::start_member(config.build().unwrap()).await.unwrap()
+    };
+    let _older = start("older", "a", "a:7").await;
+    // Member ids are ordered by the system clock, in milliseconds.
+    std::thread::sleep(Duration::from_millis(5));
+    let (draining, context) = start("younger", "b", "b:7").await;
+    let (_peer, peer) = start("younger", "c", "b:7").await;
+    becomes(async || context.topology().members().len(), 2).await;
+
+    let is_own = |name: &String| context.owner((SleeperClient::KIND, &**name)).unwrap().id == context.id();
+    let name = (0..1_000).map(|number| number.to_string()).find(is_own).unwrap();
+    SleeperClient::new(&context, name).hang().deadline(SECOND).await.unwrap_err();
+    spawn(async move { context.operator("test").grace(300 * SECOND).drain(context.id()).await });
+    becomes(async || peer.topology().leaving().len(), 1).await;
+
+    storage.heal();
+    let ended = tokio::time::timeout(200 * SECOND, draining.ended()).await;
+    assert!(matches!(ended, Ok(Err(ShutdownError::StorageInUse { .. }))), "{ended:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn member_that_is_evicted_during_a_drain_rejoins_drained() {
     let mut cluster = two_members().await;
     let evicted = cluster.add_member().await;
@@ -152,6 +219,10 @@ async fn member_that_is_evicted_during_a_drain_rejoins_drained() {
     for room in cluster.owned_by(evicted, RoomClient::KIND).take(3) {
         RoomClient::new(&context, room.identity).open(true).await.unwrap();
     }
+    let name = cluster.owned_by(evicted, SleeperClient::KIND).next().unwrap().identity;
+    let sleeper = SleeperClient::new(&context, name);
+    sleeper.hang().deadline(SECOND).await.unwrap_err();
+    let queued = spawn(async move { sleeper.touch().deadline(120 * SECOND).await });
     begin_long_drain(&cluster, evicted).await;
 
     cluster.stall(evicted);
@@ -162,6 +233,7 @@ async fn member_that_is_evicted_during_a_drain_rejoins_drained() {
     let metrics = context.metrics().unwrap();
     assert_eq!([metrics.lost_moved_states, metrics.failed_deactivations, metrics.lost_memory_states], [3, 3, 0]);
     assert!(!context.topology().member(context.id()).unwrap().kinds.contains(RoomClient::KIND));
+    assert_eq!(queued.await.unwrap(), Ok(()));
 }
 
 #[tokio::test(start_paused = true)]
