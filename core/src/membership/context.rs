@@ -115,7 +115,15 @@ impl Context {
         self.send_with(to, body, updates);
     }
 
-    pub(super) fn send_with(&mut self, to: MemberId, body: Body, updates: Vec<Arc<Record>>) {
+    /// Omits the record that would introduce a node that [may be forgotten](Self::may_be_forgotten) as a new member.
+    pub(super) fn send_with(&mut self, to: MemberId, body: Body, mut updates: Vec<Arc<Record>>) {
+        if self.may_be_forgotten && !updates.is_empty() {
+            updates.retain(|record| record.id() != self.me() || record.is_gone());
+            // These only carry updates. Without any, the second would confirm a view.
+            if updates.is_empty() && matches!(body, Body::Gossip | Body::Sync { complete: 0 }) {
+                return;
+            }
+        }
         if let Some(record) = self.table.get_live(to) {
             let address = record.member().address.clone();
             let message = Message { updates, digest: self.table.digest(), body };
@@ -184,7 +192,6 @@ impl Context {
             ids.extend(self.broadcasts.pick(room, retransmits, &ids));
         }
 
-        let included = ids.iter().filter(|id| **id != me || !self.may_be_forgotten);
-        included.filter_map(|id| self.table.get(*id)).cloned().collect()
+        ids.iter().filter_map(|id| self.table.get(*id)).cloned().collect()
     }
 }

@@ -7,3 +7,4 @@ mod history;
 mod links;
 mod load;
 mod schedules;
+mod stalls;

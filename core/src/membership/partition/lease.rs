@@ -18,7 +18,7 @@
 //! - Once the lease has expired, this node may be dead. It pings all members, and resumes when a majority has answered
 //!   and the rest have had time to report its death.
 //!
-//! If the lease expired longer ago than members remember the dead, the node omits its own record from these pings.
+//! If the lease expired longer ago than members remember the dead, the node omits its own record from all messages.
 //! Otherwise members that have forgotten its death would treat it as a new member, and its old activations would run
 //! concurrently with the new ones. No member then answers, and the node stops as if it were cut off, even if it is a
 //! majority by itself, because all members that it knew may have been replaced.

@@ -86,3 +86,22 @@ fn joining_node_does_not_hide_a_partition() {
     node.run_with(10_050, 17_000, &[B]);
     assert_eq!(node.membership.phase(), Phase::Stopped);
 }
+
+#[test]
+fn forgotten_node_never_introduces_itself() {
+    let mut node = among(2..=3);
+    let is_introduction = |(_, message): &(_, Message)| message.updates.iter().any(|it| it.id() == ME && !it.is_gone());
+    // These have waited in the socket since the stall began.
+    let other_table = Node::new().membership.cx.table.digests().to_vec();
+    for body in [Body::Compare { buckets: other_table }, Body::Sync { complete: u64::MAX }, POLL] {
+        node.receive(120_000, B, vec![], body);
+        assert!(!node.sent().is_empty() && !node.sent().iter().any(is_introduction), "{:?}", node.sent());
+    }
+    node.input(120_000, Input::Leave);
+    assert_eq!(node.sent(), []);
+
+    // Members that still know it need its farewell.
+    node.input(120_000, Input::Drained);
+    assert_eq!(node.bodies(), [(B, Body::Gossip), (C, Body::Gossip)]);
+    assert!(!node.sent().iter().any(is_introduction));
+}
