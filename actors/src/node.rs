@@ -54,7 +54,7 @@ use self::tables::permits::Permits;
 pub(crate) use self::tables::permits::postponed::Recall;
 pub(crate) use self::tables::permits::{Limited, Permit};
 pub(crate) use self::tables::send_queue::{
-    Dequeued, Dispatched, Front, Hold, Position, QueueKey, Queued, Retries, SendQueues, Unsent,
+    Dequeued, Dispatched, Front, Hold, Position, QueueKey, Queued, Rank, Retries, SendQueues, Unsent,
 };
 use self::tables::singletons::Singletons;
 use self::tables::streams::Streams;

@@ -32,6 +32,8 @@ pub(super) struct Attempts<'a> {
     pub(super) expect: Expect,
     pub(super) context: Option<Arc<RequestContext>>,
     pub(super) metadata: Values,
+    /// Its number among the messages that have begun on the same thread.
+    pub(super) number: u32,
     pub(super) idempotent: bool,
     pub(super) timeout: Duration,
     pub(super) deadline: Instant,

@@ -4,6 +4,7 @@
 //! only the reply channel, because a task that migrates to another core takes its future along. A boxed future handles
 //! all other cases.
 
+use std::cell::Cell;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -25,6 +26,11 @@ use crate::call::metadata::{MAX_METADATA_BYTES, Values};
 use crate::call::{Answered, CallMode, EarlierCommits, GrainError, RefusedKey, Reply, Reserved, Running};
 use crate::node::{Dispatched, Entered, InternalCaller, Node};
 use crate::runtime::timer::deadline_after;
+
+thread_local! {
+    /// See [`Attempts::number`]. A shared counter would make all calls contend for one cache line.
+    static NEXT_NUMBER: Cell<u32> = const { Cell::new(0) };
+}
 
 /// The future that delivers a message to a grain, including all retries.
 pub(crate) struct Delivery<'a> {
@@ -83,6 +89,7 @@ impl GrainRef {
             expect,
             context: None,
             metadata: Values::default(),
+            number: NEXT_NUMBER.replace(NEXT_NUMBER.get().wrapping_add(1)),
             idempotent,
             timeout,
             deadline,

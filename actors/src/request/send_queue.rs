@@ -24,7 +24,7 @@ use super::resolve::Lookup;
 use super::{GrainRef, RequestError, by_identity, flush, stored};
 use crate::call::metadata::Values;
 use crate::call::{EarlierCommits, Running};
-use crate::node::{Dequeued, Dispatched, Front, Hold, Node, Pid, Position, QueueKey, Queued, Retries, Unsent};
+use crate::node::{Dequeued, Dispatched, Front, Hold, Node, Pid, Position, QueueKey, Queued, Rank, Retries, Unsent};
 
 /// The longest time for which a retry blocks its queue if its future is not polled again.
 const HOLD_TIMEOUT: Duration = Duration::from_millis(100);
@@ -71,6 +71,7 @@ impl Attempts<'_> {
             QueueReason::Retry(so_far) => retries = Some(so_far),
         }
 
+        let rank = if retries.is_some() { Rank::Retry(self.number) } else { Rank::FirstAttempt };
         let (hold, released) = retries.is_some().then(oneshot::channel).unzip();
         let message = Unsent {
             name: self.name(),
@@ -92,7 +93,7 @@ impl Attempts<'_> {
         };
 
         let key = QueueKey::current(grain.hash, &grain.identity);
-        let position = (begun, node.request_id());
+        let position = (begun, rank, node.request_id());
         if node.send_queues.push(&key, position, queued) {
             let sender = QueueSender::new(Arc::clone(node), key.clone(), grain.without_options(), lookup);
             node.runtime.spawn(Running::on_behalf_of(Running::sender(), sender.run()));
@@ -312,7 +313,8 @@ impl QueueSender {
             context: message.context.clone(),
             // The message is already wrapped.
             metadata: Values::default(),
-            // Only used to create `Retries`, which a queued message already has.
+            // Only used to create `Retries` and a position, which a queued message already has.
+            number: 0,
             idempotent: false,
             timeout: message.timeout,
             deadline: message.deadline,

@@ -57,8 +57,16 @@ pub(crate) struct QueueKey {
     grain: Arc<ClusterIdentity>,
 }
 
-/// The time at which the caller first tried to send, and a tiebreaker. A retry returns to its original position.
-pub(crate) type Position = (Instant, RequestId);
+/// The time at which the caller first tried to send, and two tiebreakers. A retry returns to its original position.
+pub(crate) type Position = (Instant, Rank, RequestId);
+
+/// Orders the messages that have begun at the same instant of a paused or coarse clock.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Rank {
+    /// With the number of the call. Its task may see the failures of several calls in any order.
+    Retry(u32),
+    FirstAttempt,
+}
 
 /// A message in a queue.
 pub(crate) struct Queued {

@@ -238,14 +238,16 @@ async fn calls_to_a_stopped_activation_keep_order() {
     let log = log(&cluster, 2, 0, 0);
     log.call(0).await.unwrap();
     shared.expect(&cluster, 1).await;
-    for is_preempted in [false, true] {
+    for (is_preempted, clock_advances) in [(false, true), (true, true), (false, false), (true, false)] {
         // A client is not notified of the deactivation.
         log.grain().deactivate().await.unwrap();
         quiesce().await;
         let mut calls: Vec<_> = (0..BURST).map(|number| Box::pin(maybe_done(Mix::Calls.send(&log, number)))).collect();
         for call in &mut calls {
             poll_once(call).await;
-            advance(Duration::from_micros(1)).await;
+            if clock_advances {
+                advance(Duration::from_micros(1)).await;
+            }
         }
         quiesce().await;
         // The rejections arrived while the task was halfway through a pass over its futures.
