@@ -17,12 +17,11 @@ use gristmill_messages::{MemberId, logging};
 use gristmill_transport::Lane;
 use prost::Message;
 
-use super::protocol::{max_call_bytes, stream_subscriber};
+use super::protocol::{max_call_bytes, stream_subscriber, topic_grain};
 use crate::call::reserved::LIVE_TOPICS;
 use crate::grain::GrainContext;
 use crate::node::Node;
 use crate::node::topics::work::TopicWork;
-use crate::request::GrainRef;
 use crate::runtime::tasks::spawn_boxed;
 use crate::runtime::timer::deadline_in;
 use crate::telemetry::losses::MessageLoss;
@@ -43,9 +42,9 @@ struct TakenState {
 
 /// Leaves the state of an activation that is ending, and activates the next one, because this member may be leaving.
 /// If that does not take the state, grains miss `undelivered` messages.
-pub(super) fn leave(context: &GrainContext, topic: GrainRef, state: &impl Message, undelivered: u64) {
+pub(super) fn leave(context: &GrainContext, state: &impl Message, undelivered: u64) {
     let node = Arc::clone(context.cluster().original_node());
-    let topic = topic.idempotent().deadline(STATE_TIMEOUT);
+    let topic = topic_grain(context.cluster(), &context.identity().identity).idempotent().deadline(STATE_TIMEOUT);
     let epoch = context.epoch();
     node.topics.handovers.insert(topic.identity().identity.clone(), epoch, state.encode_to_vec().into());
 

@@ -8,9 +8,10 @@ use gristmill_messages::{ClusterIdentity, MemberId};
 use prost::Message as _;
 
 use crate::call::request_error::RequestError;
-use crate::call::reserved::STORED_TOPIC_KIND;
+use crate::call::reserved::{STORED_TOPIC_KIND, TOPIC_KIND};
 use crate::node::Node;
 use crate::node::context::ClusterContext;
+use crate::request::GrainRef;
 
 /// The other methods of the grain. Durable calls store these names.
 pub(super) const PUBLISH: &str = "publish";
@@ -20,6 +21,9 @@ pub(super) const SUBSCRIBERS: &str = "subscribers";
 /// Like [`SUBSCRIBERS`], with their handlers.
 pub(super) const SUBSCRIPTIONS: &str = "subscriptions";
 
+/// Precedes the name of a typed topic in that of its grain of [`TOPIC_KIND`].
+pub(super) const LIVE_TOPIC_PREFIX: &str = "gristmill/typed/";
+
 /// The type name of the messages of a typed topic.
 const JSON: &str = "json";
 
@@ -27,6 +31,13 @@ const MAX_CALL_BYTES: usize = 1024 * 1024;
 
 /// The code with which a full topic rejects a subscriber.
 pub(super) const FULL: &str = crate::call::other_codes::RESOURCE_EXHAUSTED;
+
+/// The grain of [`TOPIC_KIND`] with this name, which is an untyped topic or a live one.
+pub(super) fn topic_grain(cluster: &ClusterContext, name: &str) -> GrainRef {
+    let grain = cluster.grain((TOPIC_KIND, name));
+    // A node has few calls to a live topic, and all its messages wait for them.
+    if name.starts_with(LIVE_TOPIC_PREFIX) { grain.with_short_backoff() } else { grain }
+}
 
 /// What a subscriber asks of a topic.
 #[derive(Clone, Copy, PartialEq, Eq)]

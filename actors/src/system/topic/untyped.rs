@@ -35,10 +35,9 @@ pub(super) use self::actor::{TopicRequest, kind, subscribed_members};
 pub(crate) use self::delivery::DeliveryActor;
 pub(super) use self::queue::{deliver, is_reachable};
 pub(super) use self::receiver::Receiver;
-use super::protocol::SubscriptionChange;
+use super::protocol::{SubscriptionChange, topic_grain};
 use crate::call::NamedMessage;
 use crate::call::request_error::RequestError;
-use crate::call::reserved::TOPIC_KIND;
 use crate::grain::local;
 use crate::node::Node;
 use crate::node::context::ClusterContext;
@@ -177,13 +176,13 @@ impl ClusterContext {
     /// Returns the [session](sessions) of a node.
     async fn add_subscriber(&self, topic: &str, subscriber: SubscriberIdentity) -> Result<u64, RequestError> {
         let request = SubscribeRequest { subscriber: Some(subscriber) };
-        let Subscribed { session } = self.grain((TOPIC_KIND, topic)).idempotent().request(request).await?;
+        let Subscribed { session } = topic_grain(self, topic).idempotent().request(request).await?;
         Ok(session)
     }
 
     async fn remove_subscriber(&self, topic: &str, subscriber: SubscriberIdentity) -> Result<(), RequestError> {
         let request = UnsubscribeRequest { subscriber: Some(subscriber) };
-        self.grain((TOPIC_KIND, topic)).idempotent().request(request).await.map(|_: UnsubscribeResponse| ())
+        topic_grain(self, topic).idempotent().request(request).await.map(|_: UnsubscribeResponse| ())
     }
 }
 

@@ -109,8 +109,7 @@ impl Actor for LiveActor {
         let topic = replace(&mut state.topic, LiveTopic::new(0));
         if !topic.is_idle() {
             let undelivered = topic.undelivered();
-            let successor = state.context.cluster().grain(state.context.identity()).with_short_backoff();
-            handover::leave(&state.context, successor, &topic.into_snapshot(), undelivered);
+            handover::leave(&state.context, &topic.into_snapshot(), undelivered);
         }
         for waiting in take(&mut state.reads).into_values() {
             waiting.answer.refuse(NotDeliveredReason::Stopping);

@@ -11,9 +11,7 @@ use crate::call::reserved::TOPIC_KIND;
 use crate::call::{ErrorCode, GrainError};
 use crate::node::context::ClusterContext;
 use crate::request::GrainRef;
-
-/// Precedes the name of a typed topic in that of its grain of [`TOPIC_KIND`].
-const LIVE_TOPIC_PREFIX: &str = "gristmill/typed/";
+use crate::system::topic::protocol::{LIVE_TOPIC_PREFIX, topic_grain};
 
 /// Takes a `Batch`, and returns the number of messages that it has dropped.
 pub(super) const PUBLISH: &str = "publish";
@@ -35,9 +33,8 @@ pub(crate) fn grain(topic: &str) -> ClusterIdentity {
     ClusterIdentity::new(TOPIC_KIND, format!("{LIVE_TOPIC_PREFIX}{topic}"))
 }
 
-/// A node has few calls to a live topic, and all its messages wait for them.
 pub(super) fn reference(cluster: &ClusterContext, topic: &str) -> GrainRef {
-    cluster.grain(grain(topic)).with_short_backoff()
+    topic_grain(cluster, &grain(topic).identity)
 }
 
 /// The name of a live topic, if this is the grain of one.

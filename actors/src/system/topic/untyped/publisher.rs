@@ -16,13 +16,13 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::unconstrained;
 
 use crate::call::request_error::RequestError;
-use crate::call::reserved::TOPIC_KIND;
 use crate::call::{ErrorCode, Running};
 use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::node::topics::Publication;
 use crate::request::GrainRef;
 use crate::runtime::boxed::SyncFuture;
+use crate::system::topic::protocol::topic_grain;
 
 /// The maximum number of publications in one call. With several calls in flight, both nodes work concurrently.
 const MAX_PUBLICATIONS: usize = 256;
@@ -56,7 +56,7 @@ fn publish_from_grain(
     topic: String,
     batch: Vec<u8>,
 ) -> SyncFuture<'_, Result<PublishReceipt, RequestError>> {
-    Box::pin(async move { publish_one(&cluster.grain((TOPIC_KIND, topic)), batch).await })
+    Box::pin(async move { publish_one(&topic_grain(&cluster, &topic), batch).await })
 }
 
 fn enqueue(
@@ -79,7 +79,7 @@ fn enqueue(
 
 /// Returns when nothing is queued or in flight. The queue is bounded by the number of waiting publishers.
 async fn send_all(node: Arc<Node>, name: String, mut queue: mpsc::UnboundedReceiver<Publication>) {
-    let topic = ClusterContext::new(Arc::clone(&node)).grain((TOPIC_KIND, &*name));
+    let topic = topic_grain(&ClusterContext::new(Arc::clone(&node)), &name);
     let mut waiting = Vec::new();
     let mut in_flight = FuturesUnordered::new();
     while !in_flight.is_empty() || node.topics.publications.remove_if(&name, |_, _| queue.is_empty()).is_none() {

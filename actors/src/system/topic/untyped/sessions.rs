@@ -31,7 +31,7 @@ impl NodeSessions {
             return;
         }
         let by_node = self.0.iter().map(|(node, id)| (node.to_string(), *id)).collect();
-        handover::leave(context, context.cluster().grain(context.identity()), &Sessions { by_node }, 0);
+        handover::leave(context, &Sessions { by_node }, 0);
         for client in self.clients(context) {
             let cluster = context.cluster().clone();
             let topic = context.identity().identity.clone();
