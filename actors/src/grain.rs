@@ -499,6 +499,7 @@ impl GrainContext {
             Some(parcel) => parts.directory.parked(node, ended, &self.identity, parcel),
             None => {
                 if matches!(ended, Ended::Deactivated(..))
+                    && !is_reserved_kind(&self.identity.kind)
                     && self.known_driver().is_some_and(|it| it.pipeline.has_record())
                 {
                     node.telemetry.tally.count_stored(&self.identity);

@@ -669,8 +669,8 @@ fn new_activations(node: &Node, kinds: &[Kind]) -> Activations {
 fn report_forced_stop(node: &Node, identity: &ClusterIdentity, cause: Cause) {
     if cause == Cause::DrainTimeout {
         warn_throttled!(node, %identity, "a grain has exceeded its deactivation_timeout, and is stopped");
-    } else {
-        node.telemetry.tally.count_cut_off(identity);
+    } else if node.telemetry.tally.count_cut_off(identity) {
+        warn_throttled!(node, %identity, "a grain is stopped, because {cause}");
     }
 }
 

@@ -32,7 +32,8 @@ pub(crate) struct Tally(OnceLock<Mutex<Counts>>);
 struct Counts {
     report: Report,
     cut_off: FnvHashSet<u64>,
-    with_loss: FnvHashSet<u64>,
+    /// Those that are stored or have lost something. A wind-down may end a grain several times.
+    counted: FnvHashSet<u64>,
 }
 
 impl Tally {
@@ -51,20 +52,24 @@ impl Tally {
 
     /// Has no effect if the grain was cut off or has lost something.
     pub(crate) fn count_stored(&self, grain: &ClusterIdentity) {
-        self.update(|Counts { report, cut_off, with_loss }| {
+        self.update(|Counts { report, cut_off, counted }| {
             let hash = grain.stable_hash();
-            report.stored += usize::from(!cut_off.contains(&hash) && !with_loss.contains(&hash));
+            report.stored += usize::from(!cut_off.contains(&hash) && counted.insert(hash));
         });
     }
 
-    /// Counts each grain once, although it may be cut off, then abandoned, and then lose its parcel.
-    pub(crate) fn count_cut_off(&self, grain: &ClusterIdentity) {
-        self.update(|counts| counts.report.cut_off += usize::from(counts.cut_off.insert(grain.stable_hash())));
+    /// Counts each grain once, although it may be cut off, then abandoned, and then lose its parcel. Returns whether it
+    /// has counted it now.
+    pub(crate) fn count_cut_off(&self, grain: &ClusterIdentity) -> bool {
+        let Some(mut counts) = self.0.get().map(lock) else { return false };
+        let is_new = counts.cut_off.insert(grain.stable_hash());
+        counts.report.cut_off += usize::from(is_new);
+        is_new
     }
 
     pub(super) fn count_loss(&self, metric: LossMetric, grain: &ClusterIdentity) {
-        self.update(|Counts { report, with_loss, .. }| {
-            with_loss.insert(grain.stable_hash());
+        self.update(|Counts { report, counted, .. }| {
+            counted.insert(grain.stable_hash());
             match metric {
                 LossMetric::UnsavedStates => report.lost_unsaved_states += 1,
                 LossMetric::MovedStates | LossMetric::MemoryStates => report.lost_memory += 1,

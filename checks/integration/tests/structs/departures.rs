@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill::storage::{MemoryStorage, StorageError};
-use gristmill::{ClusterActor, ClusterConfig, GrainClient as _, Kind, Shutdown, ShutdownError};
+use gristmill::{ClusterActor, ClusterConfig, GrainClient as _, Kind, Shutdown, ShutdownError, Turn};
 use gristmill_support::log::{capture_log, count_logged};
 use gristmill_testkit::TestCluster;
 use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
@@ -88,6 +88,20 @@ impl Session {
     }
 }
 
+#[derive(Default, Clone)]
+struct Reporter;
+
+#[gristmill::grain(memory)]
+impl Reporter {
+    fn open(&mut self) {}
+
+    #[call(on_deactivate)]
+    async fn close(&mut self, turn: &Turn<Self>) {
+        sleep(SECOND).await;
+        SensorClient::new(turn, "a").measure(4.0).await.unwrap();
+    }
+}
+
 fn kinds() -> [Kind; 5] {
     [
         Kind::of::<Session>(),
@@ -136,11 +150,24 @@ async fn shutdown_logs_what_it_has_moved_and_stored() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn grain_that_a_hook_activates_again_counts_once() {
+    capture_log();
+    let mut cluster = builder().members(1).kind(Kind::of::<Sensor>()).kind(Kind::of::<Reporter>()).start().await;
+    SensorClient::new(cluster.member(0).context(), "a").measure(2.0).await.unwrap();
+    ReporterClient::new(cluster.member(0).context(), "a").open().await.unwrap();
+
+    cluster.shutdown(0).await.unwrap();
+    assert_eq!(count_logged("moved=0 stored=1 cut_off=0"), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn grains_that_are_cut_off_at_different_times_all_count() {
+    capture_log();
     let mut cluster = two_members().await;
     hang_a_grain(&cluster).await;
     sensor(&cluster).hang().deadline(SECOND).await.unwrap_err();
     assert_eq!(cluster.shutdown(1).await, Err(ShutdownError::CutOff { grains: 2 }));
+    assert_eq!(count_logged("a grain is stopped, because the grace period has expired identity=sleeper/"), 1);
 }
 
 #[tokio::test(start_paused = true)]
