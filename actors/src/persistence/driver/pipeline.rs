@@ -216,6 +216,14 @@ impl Pipeline {
         self.lock().machine.running_call().map(inspect)
     }
 
+    /// The state if all pending commits are stored. `None` if one of them, or the running turn, deletes the grain.
+    #[cfg(feature = "serde")]
+    pub(crate) fn expected_snapshot(&self) -> Option<Snapshot> {
+        let inner = self.lock();
+        let is_deleting = inner.turn.as_ref().is_some_and(|turn| turn.transaction.is_deletion());
+        inner.machine.expected_snapshot().filter(|_| !is_deleting).cloned()
+    }
+
     /// The state after the last successful turn, which may not be stored yet.
     #[cfg(feature = "serde")]
     pub(crate) fn latest_snapshot(&self) -> Option<Snapshot> {

@@ -1,6 +1,7 @@
 //! Durable jobs.
 
 mod deletion;
+mod late_steps;
 mod moves;
 mod operator_races;
 mod operators;

@@ -36,6 +36,15 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         self.snapshot.as_ref()
     }
 
+    /// The state if all pending commits are stored, including one in doubt. `None` if the grain may be deleted then.
+    #[must_use]
+    pub fn expected_snapshot(&self) -> Option<&Snapshot> {
+        if self.is_broken() || self.pipeline.batches().any(|batch| batch.deletion.is_some()) {
+            return None;
+        }
+        self.recovery.doubt().and_then(|doubt| doubt.result.as_ref()).or(self.snapshot.as_ref())
+    }
+
     /// The fast path of [`Input::Read`](crate::transaction::Input::Read): the snapshot, if a read can begin now and no
     /// input is needed.
     pub fn stored_snapshot(&self, now: impl FnOnce() -> u64) -> Option<&Snapshot> {

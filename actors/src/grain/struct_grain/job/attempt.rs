@@ -23,8 +23,8 @@ use crate::runtime::clock::{milliseconds, wall_clock};
 use crate::telemetry::observer::struct_grain as observer;
 use crate::telemetry::statistics::{Registration, RunningWork};
 
-/// How often a step checks whether the deleting turn that delays it has ended.
-const DELETION_INTERVAL: Duration = Duration::from_millis(10);
+/// How often a step checks whether the deletion or cancellation that delays it has ended.
+const REMOVAL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// What the steps of one attempt share.
 pub(super) struct Attempt<'a> {
@@ -273,13 +273,19 @@ impl Attempt<'_> {
             let snapshot = self.scope.driver.readable_snapshot().await.filter(|_| !run.is_halted());
             let jobs = Current::of(snapshot.as_ref()).ok().and_then(|current| current.jobs.as_deref());
             match jobs.filter(|jobs| jobs.get(&run.id).is_some()) {
-                // The deletion has to know which calls have begun.
-                Some(_) if self.scope.driver.pipeline.is_deleting() => Box::pin(sleep(DELETION_INTERVAL)).await,
+                Some(_) if self.may_be_removed() => Box::pin(sleep(REMOVAL_INTERVAL)).await,
                 Some(jobs) if jobs.is_claimed(&run.id, run.me) => return busy,
                 Some(_) if run.request(JobRequest::Claim(()), None).await.is_some() => {}
                 _ => return self.halt(Some(busy), None).await,
             }
         }
+    }
+
+    /// Whether a turn after the stored snapshot removes the job. Its commit may be applied by now. A running deletion
+    /// counts too, because it has to know which calls have begun.
+    fn may_be_removed(&self) -> bool {
+        let expected = self.scope.driver.pipeline.expected_snapshot();
+        Current::of(expected.as_ref()).ok().and_then(|current| current.jobs.as_ref()?.get(&self.run.id)).is_none()
     }
 
     /// Returns the value as a later attempt will decode it.
