@@ -56,7 +56,7 @@ fn publish_from_grain(
     topic: String,
     batch: Vec<u8>,
 ) -> SyncFuture<'_, Result<PublishReceipt, RequestError>> {
-    Box::pin(async move { publish_one(&topic_grain(&cluster, &topic), batch).await })
+    Box::pin(async move { publish_one(&topic_grain(cluster, &topic), batch).await })
 }
 
 fn enqueue(
