@@ -152,10 +152,6 @@ impl Worker {
         self.signal = Some(signal);
     }
 
-    async fn occupy(&mut self, duration: Duration) {
-        sleep(duration).await;
-    }
-
     fn take(&mut self, count: u64) -> Result<u64, OutOfStock> {
         self.signal = Some(self.signal.unwrap_or_default().checked_sub(count).ok_or(OutOfStock)?);
         Ok(self.signal.unwrap_or_default())

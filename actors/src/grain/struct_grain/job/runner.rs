@@ -12,10 +12,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, select};
-use gristmill_core::departure::Activity;
 use gristmill_core::transaction::StoredCall;
 use gristmill_core::transaction::job::{self, CallingJob, Journal, Message, Request, Runner, Suspicion};
-use gristmill_messages::logging;
 use gristmill_storage::Order;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, sleep};
@@ -69,7 +67,7 @@ pub(super) async fn attempt(
     let kind = &activation.context.identity.kind;
     let _replay = run.settings.max_concurrent_jobs.and_then(|_| permits.begin_replay(kind, &run.id));
     let running = call_context(&activation.context, &call, run.me);
-    let function = || async {
+    let function = pin!(async {
         observer::job_began(&activation.context.identity, &call.method);
         let end = run_function(&activation, &call, &run).await;
         let end = match run.divergence() {
@@ -84,31 +82,13 @@ pub(super) async fn attempt(
         }
         record_failure(&activation.context, &call.method, &end);
         run.request(end, None).await;
-    };
-    let function = pin!(async {
-        {
-            let function = pin!(function());
-            tokio::select! {
-                biased;
-                () = end_of_steps(&activation.context, &run) => {}
-                () = recovery::guard(&activation, &run, suspicion, function) => return,
-            }
-        }
-        // The function is dropped, but a step that has finished would run again without its record.
-        run.requests_finished().await;
     });
+    let function = pin!(recovery::guard(&activation, &run, suspicion, function));
     let requests = pin!(send_requests(&activation, &run, queue));
     // Only a destructor of the user can panic here.
     if running.scope(&call.method, pin!(AssertUnwindSafe(select(function, requests)).catch_unwind())).await.is_err() {
         sleep(RETRY_DELAY).await;
     }
-}
-
-/// Returns when the grace period leaves no more time for the work of steps.
-async fn end_of_steps(GrainContext { cluster, identity, .. }: &GrainContext, run: &Run) {
-    run.halted().await;
-    cluster.original_node().departure.end_of(Activity::Steps).await;
-    logging::warn!(%identity, "the grace period has ended; the running steps will be repeated");
 }
 
 /// The trace and the metadata that the calls of a job inherit.

@@ -16,6 +16,7 @@ use gristmill_core::transaction::job::{
     HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Heartbeat, JobId, Jobs, Message, Planner, Request, Runner, Runners,
     Suspicion,
 };
+use gristmill_messages::logging;
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -270,6 +271,10 @@ impl Supervisor {
                     self.forget(ended);
                     next = Instant::now();
                 }
+                () = host.end_of(Activity::Steps), if !self.handles.is_empty() => {
+                    self.abort_all().await;
+                    next = Instant::now();
+                }
                 Some(answered) = heartbeats.next() => match answered {
                     HeartbeatOutcome::HandedOver => return,
                     HeartbeatOutcome::Received { lost } => {
@@ -288,6 +293,16 @@ impl Supervisor {
                 }
             }
         }
+    }
+
+    /// Aborts the running steps at the end of the grace period.
+    async fn abort_all(&mut self) {
+        let identity = &self.host.activation.context.identity;
+        let jobs = self.handles.len();
+        logging::warn!(%identity, jobs, "the grace period has ended; the running steps will be repeated");
+        self.tasks.shutdown().await;
+        self.handles.clear();
+        self.job_of_task.clear();
     }
 
     /// How long heartbeats are sent to a grain that does not answer.

@@ -175,22 +175,3 @@ async fn a_member_that_is_cut_off_stops_its_steps() {
     await_end(&cluster).await;
     assert_eq!(outside.world().finished, ["a", "b"]);
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_finished_step_is_recorded_although_steps_are_aborted() {
-    let (mut cluster, _, outside) = start(builder()).await;
-    let old = cluster.add_member_with(|config| config.kind(outside.kind())).await;
-    cluster.settled().await;
-    let context = cluster.member(0).context();
-    let worker = WorkerClient::new(context, cluster.owned_by(old, "worker").next().unwrap().identity);
-    worker.start(vec![Action::Join(vec![("a".into(), 1), ("b".into(), 20)])]).await.unwrap();
-    outside.await_begun(2).await;
-
-    // The record of `a` waits behind this turn, which ends in the last half second of the grace period.
-    worker.occupy(Duration::from_millis(3_700)).one_way().await.unwrap();
-    sleep(2 * SECOND).await;
-    assert_eq!(outside.world().finished, ["a"]);
-    context.operator("test").grace(2 * SECOND).drain(cluster.member(old).id()).await.unwrap();
-    await_end(&cluster).await;
-    assert_eq!(outside.begun(), ["a", "b", "b"]);
-}

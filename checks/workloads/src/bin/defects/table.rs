@@ -76,7 +76,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         rule: "planned_move_repeats_no_step",
         file: "actors/src/grain/struct_grain/job/supervisor.rs",
         text: "self.finish_steps(needs_heartbeats).await;",
-        replacement: "if $ON { self.tasks.abort_all(); } $0",
+        replacement: "if $ON { self.abort_all().await; } $0",
     },
     // A runner that has lost its activation sends no heartbeats while its steps run.
     Defect {
