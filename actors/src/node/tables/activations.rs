@@ -55,6 +55,11 @@ impl LocalActivations {
         self.0.remove(&activation);
     }
 
+    #[cfg(test)]
+    pub(crate) fn is_unlocked(&self, activation: ActivationId) -> bool {
+        self.0.try_get_mut(&activation).is_present()
+    }
+
     pub(crate) fn clear(&self) {
         self.0.clear();
     }

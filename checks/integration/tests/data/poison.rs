@@ -2,7 +2,7 @@
 
 use std::io::{Read as _, stdin};
 use std::process::exit;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use gristmill::durable::{DurableCall, DurableCallStatus};
 use gristmill::pubsub::Topic;

@@ -29,7 +29,7 @@ struct LockProbe;
 
 impl From<HostedCall> for LockProbe {
     fn from(_: HostedCall) -> Self {
-        IS_UNLOCKED.store(NODE.get().unwrap().activations.try_get_mut(&ACTIVATION).is_present(), Ordering::SeqCst);
+        IS_UNLOCKED.store(NODE.get().unwrap().activations.is_unlocked(ACTIVATION), Ordering::SeqCst);
         Self
     }
 }

@@ -8,6 +8,7 @@ use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot};
 
 use super::*;
+use crate::call::reserved::TOPIC_KIND;
 use crate::node::{DeliveryMessage, TopicStream};
 use crate::{Cluster, ClusterActor, ClusterConfig, Downing, Shutdown, Timing};
 
