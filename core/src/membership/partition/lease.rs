@@ -20,8 +20,9 @@
 //!
 //! If the lease expired longer ago than members remember the dead, the node omits its own record from all messages.
 //! Otherwise members that have forgotten its death would treat it as a new member, and its old activations would run
-//! concurrently with the new ones. No member then answers, and the node stops as if it were cut off, even if it is a
-//! majority by itself, because all members that it knew may have been replaced.
+//! concurrently with the new ones. Only members that have stalled with it then answer. Unless they are more than half
+//! of the cluster as it was before the stall, the node stops as if it were cut off. A majority of the remaining members
+//! is not enough, because the others may have been replaced by new processes.
 //!
 //! Refused connections, which cause immediate eviction, do not threaten the lease: the host of a stalled process still
 //! accepts connections.
@@ -41,6 +42,8 @@ use crate::time::Timestamp;
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
     until: Timestamp,
+    /// The size of the cluster at the last renewal.
+    members: usize,
     mark: Mark,
     expiry: Option<Expiry>,
 }
@@ -55,6 +58,8 @@ struct Mark {
 #[derive(Debug)]
 struct Expiry {
     noticed_at: Timestamp,
+    /// See [`Lease::members`].
+    members: usize,
     /// The members that have answered since the expiry was noticed.
     answered: BTreeSet<MemberId>,
 }
@@ -71,6 +76,9 @@ impl Lease {
     fn extend(&mut self, since: Timestamp, detector: &Detector, cx: &mut Context) {
         let duration = cx.config.lease(cx.table.size());
         self.until = since + duration;
+        if self.until > cx.now {
+            self.members = cx.table.size();
+        }
         self.mark = Mark { last_ping: detector.last(), at: cx.now };
         let half = Timestamp::new(self.until.since_origin().saturating_sub(duration / 2));
         cx.timers.schedule(Task::Lease, half.max(cx.now));
@@ -126,7 +134,7 @@ impl Lease {
         cx: &mut Context,
     ) -> Result<(), Fence> {
         if self.expiry.is_none() && cx.now >= self.until {
-            self.expiry = Some(Expiry { noticed_at: cx.now, answered: BTreeSet::new() });
+            self.expiry = Some(Expiry { noticed_at: cx.now, members: self.members, answered: BTreeSet::new() });
             self.mark = Mark { last_ping: detector.last(), at: cx.now };
         }
 
@@ -163,9 +171,10 @@ impl Lease {
 }
 
 impl Expiry {
-    /// Whether others may have forgotten this node's death, and no known member has answered.
+    /// Whether others may have forgotten this node's death, and too few members have answered to rule that out.
     fn may_be_replaced(&self, cx: &Context) -> bool {
-        cx.may_be_forgotten && self.answered.is_empty() && !cx.table.others().is_empty()
+        let is_remembered = !self.answered.is_empty() && 2 * (self.answered.len() + 1) > self.members;
+        cx.may_be_forgotten && !is_remembered && !cx.table.others().is_empty()
     }
 
     /// Whether enough members have answered.

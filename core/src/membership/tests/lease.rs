@@ -105,3 +105,20 @@ fn forgotten_node_never_introduces_itself() {
     assert_eq!(node.bodies(), [(B, Body::Gossip), (C, Body::Gossip)]);
     assert!(!node.sent().iter().any(is_introduction));
 }
+
+#[test]
+fn forgotten_members_need_a_majority_of_their_old_cluster() {
+    let restarted = MemberId::new(5);
+    for (answering, phase) in [(&[B][..], Phase::Stopped), (&[B, C], Phase::Up)] {
+        let mut node = Node::with(Config::lan()).among([B, C, D, restarted].map(up));
+        node.run_with(50, 10_000, &[B, C, D, restarted]);
+        node.timer = node.timer.map(|(_, epoch)| (at(160_000), epoch));
+        // This node and B are now the older half of the members that it knows.
+        node.fail(160_000, restarted, SendFailure::Superseded { by: MemberId::new(6) });
+
+        node.run_with(160_000, 161_500, answering);
+        assert_eq!(lease(&node) > at(161_500), phase == Phase::Up);
+        node.run_with(161_550, 180_000, answering);
+        assert_eq!(node.membership.phase(), phase);
+    }
+}
