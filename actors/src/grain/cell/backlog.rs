@@ -28,7 +28,7 @@ impl Cell {
         message: &Envelope,
         granted: Option<TurnPermit>,
     ) -> Result<InternalStep, GrainError> {
-        let published = (message.is(Reserved::Published)).then(|| Call::new(message).decode_unnamed()).transpose()?;
+        let published = message.is(Reserved::Published).then(|| Call::new(message).decode_unnamed()).transpose()?;
         let needs = match &published {
             Some(published) => self.needs_of_published(driver, published),
             None if message.is(Reserved::Ticket) => driver.needs_of_ticket(self.settings.max_concurrent_durable_calls),

@@ -11,6 +11,7 @@ use gristmill_core::transaction::subscription::DeferredMessage;
 use gristmill_core::transaction::{Due, Entry};
 
 use super::Driver;
+#[cfg(feature = "serde")]
 use super::pipeline::Startup;
 use crate::call::{Envelope, Reserved};
 use crate::runtime::clock::wall_clock;
