@@ -8,7 +8,7 @@
 //!
 //! Only [`typed`] is generic, so the rest is compiled once and not for each kind.
 //!
-//! Lock order: `work`, then `inner`, then the driver.
+//! Lock order: `work`, then `inner`, then the driver's pipeline.
 
 mod admission;
 mod arrival;

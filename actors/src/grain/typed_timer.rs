@@ -6,7 +6,7 @@
 //! A movable grain keeps its table after the tasks have ended. Its last commits and `on_deactivate` still change that,
 //! and then it moves with the state.
 //!
-//! Lock order: the driver or the spawned tasks, then the table.
+//! Lock order: the driver's pipeline or the spawned tasks, then the table.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

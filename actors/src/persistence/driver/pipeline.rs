@@ -326,14 +326,14 @@ impl Pipeline {
         self.notify_observers(&mut inner);
     }
 
-    /// Ends the postponement. The caller has to run `on_activate` now.
+    /// Ends the postponement of the hooks. The caller has to run `on_activate` now.
     pub(crate) fn require_start(&self) {
         let mut inner = self.lock();
         inner.startup = Startup::Required;
         self.update_mirrors(&inner);
     }
 
-    /// Returns `false` if a read is already waiting.
+    /// Postpones the hooks. Returns `false` if a read is already waiting for them.
     #[cfg(feature = "serde")]
     pub(crate) fn postpone_start(&self) -> bool {
         let mut inner = self.lock();
@@ -431,7 +431,7 @@ impl Pipeline {
         }
     }
 
-    /// Shows the state to those who read it without the lock.
+    /// Wakes the tasks that wait for commits, and updates the flags that are read without the lock.
     #[inline]
     pub(super) fn notify_observers(&self, inner: &mut PipelineState) {
         inner.notify_waiters();

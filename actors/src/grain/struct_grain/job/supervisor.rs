@@ -38,7 +38,7 @@ const MAX_UNREACHABLE: Duration = Duration::from_secs(10 * 60);
 
 /// What the turns of an activation share with its supervisor.
 ///
-/// Lock order: `runners`, `runs`, the driver, and then the state of a [`Run`].
+/// Lock order: `runners`, `runs`, the driver's pipeline, and then the state of a [`Run`].
 pub(crate) struct JobHost {
     pub(super) activation: Arc<Activation>,
     pub(super) me: Runner,
