@@ -4,7 +4,6 @@ mod rules;
 
 use std::time::Duration;
 
-pub(crate) use self::rules::is_split_brain;
 use crate::caller::Caller;
 use crate::change::{Change, ChangeId, Grain};
 use crate::feature::{Feature, operation};

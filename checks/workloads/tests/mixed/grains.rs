@@ -43,7 +43,7 @@ use crate::setup::Setup;
 pub(crate) const DENIED_TAG: u32 = u32::MAX;
 
 /// Short enough to occur in a run.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Long enough for faults to find unsaved changes.
 const WRITE_BEHIND_DELAY: Duration = Duration::from_millis(1_500);

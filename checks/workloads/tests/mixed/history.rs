@@ -7,7 +7,9 @@ mod events;
 mod faults;
 pub(crate) mod jobs;
 mod members;
+mod processes;
 mod rows;
+mod separation;
 mod successions;
 
 use std::any::Any;

@@ -2,18 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
-use std::time::Duration;
 
 use gristmill::membership::MemberId;
 use gristmill::monitoring::ClusterEvent;
 use gristmill_testkit::internal::{Action, Event, Fault, Host, ProcessId};
 
 use super::History;
-use crate::recorder::{Moment, Observed};
+use crate::recorder::Moment;
 use crate::setup::Membership;
-
-/// A starting node replaces the members that have not responded for this long.
-const REPLACEMENT_DELAY: Duration = Duration::from_secs(6);
 
 /// It begins when any node removes the member, or the member stops its grains.
 pub(crate) struct Eviction {
@@ -32,7 +28,7 @@ impl Eviction {
 }
 
 impl History {
-    /// Without the [replacements](Self::is_replaced).
+    /// Nodes that replace all members report none.
     pub(crate) fn evictions(&self) -> Vec<Eviction> {
         let mut evictions: Vec<Eviction> = Vec::new();
         let mut ids = BTreeMap::new();
@@ -63,25 +59,6 @@ impl History {
         evictions
     }
 
-    /// Whether a node has formed a new cluster by then, because this member could not reach the witness. No event
-    /// reports that eviction until the member reaches it again.
-    pub(crate) fn is_replaced(&self, member: MemberId, by: Moment) -> bool {
-        let mut events = self.events.iter().take_while(|event| event.at <= by);
-        let Some(process) = events.find(|it| started_member(&it.value) == Some(member)).and_then(|it| it.process)
-        else {
-            return false;
-        };
-        let replaces_it = |start: &Observed<Event>| {
-            let Some(new) = started_member(&start.value).filter(|_| start.process != Some(process)) else {
-                return false;
-            };
-            self.lacks_database_before(process.host, start.at)
-                && !self.share_a_topology(member, new, &..)
-                && self.stops_after(process, start.at)
-        };
-        self.setup.membership == Membership::Witness && events.any(replaces_it)
-    }
-
     /// The id under which a process has last joined.
     pub(crate) fn member_of(&self, process: ProcessId, by: Moment) -> Option<MemberId> {
         let own = self.events.iter().filter(|event| event.at < by && event.process == Some(process));
@@ -107,22 +84,6 @@ impl History {
         self.setup.membership == Membership::Majority
             && eviction.informed.is_empty()
             && self.faults_during(&(eviction.began..eviction.began)).any(is_stall)
-    }
-
-    fn lacks_database_before(&self, host: Host, at: Moment) -> bool {
-        self.faults().any(|fault| {
-            let affects_host = match fault.action {
-                Action::Outage | Action::StaggeredOutage => true,
-                Action::LoseDatabase => Host::Member(fault.member) == host,
-                _ => false,
-            };
-            affects_host && fault.at < at && at.time < fault.at.time + fault.duration + REPLACEMENT_DELAY
-        })
-    }
-
-    fn stops_after(&self, process: ProcessId, at: Moment) -> bool {
-        let mut later = self.events.iter().filter(|event| event.at > at && event.process == Some(process));
-        later.any(|event| matches!(event.value, Event::Ended | Event::Cluster(ClusterEvent::Fenced { .. })))
     }
 }
 

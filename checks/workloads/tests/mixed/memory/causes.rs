@@ -1,4 +1,7 @@
 //! The causes for which `docs/semantics/` lets an activation lose what it holds in memory.
+//!
+//! Each needs an injected fault, a request of the workload, or a turn or commit that the test has seen. What a node
+//! reports only selects the cause to check.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -9,7 +12,8 @@ use gristmill_testkit::FaultKind;
 use gristmill_testkit::internal::{CommitOutcome, Event};
 
 use super::transit::{self, TransitCause};
-use crate::change::Grain;
+use crate::change::{ErrorKind, Grain};
+use crate::grains::IDLE_TIMEOUT;
 use crate::grains::movable::Opened;
 use crate::history::{Activation, History, begins_a_shutdown};
 use crate::recorder::Moment;
@@ -21,11 +25,13 @@ const EVENT_LAG: Duration = Duration::from_millis(100);
 pub(super) enum Cause {
     Crash,
     Eviction,
-    Discard,
+    /// Another activation has served the grain meanwhile.
+    Replaced,
     Deletion,
+    /// Not for a movable grain.
     OtherWriter,
     /// The end of a deactivation timeout, or of the grace period of a shutdown, drain or withdrawal. Not for
-    /// unsaved changes, which move on.
+    /// unsaved changes or a movable struct, which move on.
     Timeout,
     /// Only for a memory grain without `on_deactivate`.
     Move,
@@ -56,24 +62,19 @@ pub(super) fn cause(history: &History, activation: &Activation) -> Option<Cause>
     let is_relay = activation.grain == Grain::Relay;
     let is_movable = Grain::MOVABLE.contains(&activation.grain);
     let cause = match activation.reason.as_deref() {
-        None if !end.has_exited() => Cause::Crash,
+        None if history.crash_of(activation.process).is_some() => Cause::Crash,
         _ if end.is_deleted() => Cause::Deletion,
-        Some("discarded") => Cause::Discard,
-        Some("stopped") if end.is_discarded() => Cause::Discard,
-        Some("idle") if is_relay || is_movable => Cause::IdleOrStopped,
+        Some("idle") if (is_relay || is_movable) && end.is_idle() => Cause::IdleOrStopped,
         Some("stopped") if (is_relay || is_movable) && end.is_requested() => Cause::IdleOrStopped,
-        Some("panicked") if activation.grain == Grain::Lobby => Cause::Panic,
+        Some("panicked") if activation.grain == Grain::Lobby && end.has_planned_panic() => Cause::Panic,
         _ if is_relay && activation.has_moved() => Cause::Move,
-        _ if is_movable && activation.has_moved() => return end.cause_in_transit(),
         _ if end.is_evicted() => Cause::Eviction,
+        _ if end.has_rival() => Cause::Replaced,
+        _ if is_movable && activation.has_moved() => return end.cause_in_transit(),
         Some("stopped") if is_relay && end.moves_during_a_failure() => Cause::Move,
-        _ if end.has_other_writer() => Cause::OtherWriter,
+        _ if !is_movable && end.has_other_writer() => Cause::OtherWriter,
         _ if activation.grain == Grain::Tracker => return end.cause_in_transit(),
-        Some("aborted") if activation.grain == Grain::Room => {
-            let is_in_doubt =
-                end.may_time_out() && history.executions_in(activation).any(|it| !history.may_stay_in_memory(it));
-            return end.cause_in_transit().or(is_in_doubt.then_some(Cause::Timeout));
-        }
+        None | Some("aborted") if activation.grain == Grain::Room => return end.cause_in_transit(),
         None | Some("aborted") if end.may_time_out() => Cause::Timeout,
         _ => return None,
     };
@@ -89,14 +90,8 @@ impl End<'_> {
             return Some(Cause::IdleOrStopped);
         }
         let is_overwritten = is_tracker && whole.has_other_writer() && self.history.has_conflict(&period);
-        let cause = transit::cause(self.history, &period);
+        let cause = transit::cause(self.history, self.activation.grain, &period);
         cause.or(is_overwritten.then_some(TransitCause::OtherWriter)).map(Cause::InTransit)
-    }
-
-    fn own_events(&self) -> impl Iterator<Item = &Event> {
-        let period = self.life.start..self.history.moment_at(self.life.end.time + EVENT_LAG);
-        let events = self.history.events.iter().filter(move |event| period.contains(&event.at));
-        events.filter(|event| event.process == Some(self.activation.process)).map(|event| &event.value)
     }
 
     fn own_commits(&self) -> impl Iterator<Item = OwnCommit<'_>> {
@@ -113,18 +108,27 @@ impl End<'_> {
         })
     }
 
-    fn has_exited(&self) -> bool {
-        self.own_events().any(|event| matches!(event, Event::Note(text) if text.starts_with("exits")))
-    }
-
+    /// An evicted member starts no turn, so an earlier fault is no cause.
     fn is_evicted(&self) -> bool {
-        self.own_events().any(|event| matches!(event, Event::Cluster(ClusterEvent::Fenced { .. })))
-            || self.activation.member.is_some_and(|member| self.history.is_replaced(member, self.life.end))
+        let last_turn = self.activation.turns.last().copied().unwrap_or(self.life.start);
+        let is_abrupt = !self.activation.has_moved() && self.activation.reason.as_deref() != Some("idle");
+        is_abrupt && self.history.is_rightly_evicted(self.activation.process, &(last_turn..self.life.end))
     }
 
-    /// A discard gives up a commit in doubt, which is reported as a stop.
-    fn is_discarded(&self) -> bool {
-        self.own_events().any(|event| matches!(event, Event::Cluster(ClusterEvent::ActivationsDiscarded { .. })))
+    fn has_rival(&self) -> bool {
+        let Activation { grain, process, .. } = *self.activation;
+        let others = self.history.activations.iter().filter(|it| it.grain == grain && it.process != process);
+        let mut rivals =
+            others.filter(|it| grain != Grain::Batcher && it.turns.iter().any(|it| self.life.contains(it)));
+        rivals.any(|rival| [process, rival.process].iter().any(|it| self.history.may_be_evicted(it.host, &self.life)))
+    }
+
+    fn is_idle(&self) -> bool {
+        self.history.executions_in(self.activation).all(|it| it.at.time + IDLE_TIMEOUT <= self.life.end.time)
+    }
+
+    fn has_planned_panic(&self) -> bool {
+        self.history.executions_in(self.activation).any(|it| it.error == Some(ErrorKind::Panic))
     }
 
     /// A deletion also ends the activation if its outcome is unknown.

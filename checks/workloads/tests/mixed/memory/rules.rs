@@ -7,7 +7,7 @@ use gristmill::monitoring::MetricsSnapshot;
 use gristmill_core::transaction::keys::Table;
 
 use super::causes::{Cause, cause};
-use super::transit::{TransitCause, lacks_a_host, period_after};
+use super::transit::{TransitCause, lacks_a_host};
 use crate::change::{ExecutionId, Grain, Hook};
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::grains::Receipt;
@@ -43,15 +43,10 @@ enum Counter {
     FailedDeactivations,
 }
 
-/// A restart, a deploy or a drain. Without a failure, even an eviction or a timeout is no excuse.
+/// A restart, a deploy, a drain or a withdrawal. A failure is an excuse only if it hits the holder of the state.
 fn planned_move_resets_no_grain(history: &History) -> Verdict {
-    for loss in resets(history) {
-        let Some(ended) = loss.activation.ended else { continue };
-        let is_expected = matches!(
-            loss.cause,
-            Some(Cause::IdleOrStopped | Cause::Panic | Cause::InTransit(TransitCause::NoSuccessor))
-        );
-        ensure!(is_expected || history.has_failures(&period_after(history, loss.activation, ended)), "{loss:?}");
+    for loss in resets(history).filter(|loss| loss.activation.has_moved()) {
+        ensure!(loss.cause.is_some(), "{loss:?}");
     }
     Ok(())
 }

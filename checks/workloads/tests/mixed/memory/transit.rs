@@ -4,53 +4,81 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use gristmill::generated::simulation::ActivityKind;
 use gristmill::membership::{MemberId, MemberStatus};
 use gristmill::monitoring::ClusterEvent;
-use gristmill_testkit::FaultKind;
-use gristmill_testkit::internal::{Action, Event};
+use gristmill_testkit::internal::{Event, ProcessId};
 
+use crate::change::Grain;
 use crate::history::{Activation, History, begins_a_shutdown, started_member};
 use crate::recorder::Moment;
 
 /// Without faults, including a retry of the activation.
 pub(crate) const MAX_TRANSIT: Duration = Duration::from_secs(2);
 
-/// The history does not show which members hold a parcel, so the fault of any member counts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The part of its grace period of 8 s for which a process must have tried to pass a state on.
+const MIN_WAIT: Duration = Duration::from_secs(6);
+
+/// What has happened to the process that held the state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TransitCause {
     Crash,
     Eviction,
-    Discard,
+    /// It was shut down, and no other host was running.
     NoSuccessor,
+    /// It was shut down, and its grace period has ended during a fault.
     UnreachableSuccessor,
     /// Only for unsaved changes.
     OtherWriter,
 }
 
-/// From the end of an activation until the next one has begun, or should have.
+/// From the end of an activation until the next one has begun, or the run ends.
 pub(super) fn period_after(history: &History, activation: &Activation, ended: Moment) -> Range<Moment> {
-    let latest = history.period_with_recovery(ended, MAX_TRANSIT).end;
-    let next = history.activations.iter().find(|it| it.grain == activation.grain && it.began > ended);
-    ended..next.map_or(latest, |next| next.began.min(latest))
+    let mut later = history.activations.iter().filter(|it| it.grain == activation.grain && it.began > ended);
+    ended..later.find(|it| !it.turns.is_empty()).map_or(history.moment_at(Duration::MAX), |next| next.began)
 }
 
-pub(super) fn cause(history: &History, transit: &Range<Moment>) -> Option<TransitCause> {
-    let occurs = |matches: fn(&Event) -> bool| history.events_during(transit).any(matches);
-    if occurs(|event| matches!(event, Event::Fault(fault) if fault.action.kind() == Some(FaultKind::Crash))) {
-        Some(TransitCause::Crash)
-    } else if occurs(|event| matches!(event, Event::Cluster(ClusterEvent::Fenced { .. }))) {
-        Some(TransitCause::Eviction)
-    } else if occurs(|event| matches!(event, Event::Cluster(ClusterEvent::ActivationsDiscarded { .. }))) {
-        Some(TransitCause::Discard)
-    } else if lacks_a_host(history, transit) {
+pub(super) fn cause(history: &History, grain: Grain, transit: &Range<Moment>) -> Option<TransitCause> {
+    // A report of the loss excuses nothing, but it shows whose fault could.
+    let mut holders = reports(history, grain, transit, |kind| matches!(kind, ActivityKind::StateLost { .. }));
+    if holders.is_empty() {
+        let end = history.period_with_recovery(transit.start, MAX_TRANSIT).end.min(transit.end);
+        holders.extend(history.processes_during(&(transit.start..end)).map(|process| (process, end)));
+    }
+    let receivers = reports(history, grain, transit, |kind| matches!(kind, ActivityKind::StateArrived));
+    holders.extend(receivers.last().map(|(process, _)| (*process, transit.end)));
+    holders.into_iter().filter_map(|(process, end)| cause_on(history, process, &(transit.start..end))).min()
+}
+
+fn reports(
+    history: &History,
+    grain: Grain,
+    period: &Range<Moment>,
+    matches: fn(&ActivityKind) -> bool,
+) -> Vec<(ProcessId, Moment)> {
+    let events = history.events.iter().filter(|event| event.at.time >= period.start.time && event.at < period.end);
+    let is_report = |event: &Event| matches!(event, Event::Activity(activity) if activity.grain == grain.identity() && matches(&activity.kind));
+    events.filter(|event| is_report(event)).filter_map(|event| Some((event.process?, event.at))).collect()
+}
+
+fn cause_on(history: &History, holder: ProcessId, period: &Range<Moment>) -> Option<TransitCause> {
+    if history.crash_of(holder).is_some_and(|crash| crash <= period.end) {
+        return Some(TransitCause::Crash);
+    }
+    if history.is_rightly_evicted(holder, period) {
+        return Some(TransitCause::Eviction);
+    }
+
+    let shutdown = history.shutdown_of(holder).filter(|shutdown| shutdown.start < period.end)?;
+    let has_waited = shutdown.end.time >= shutdown.start.time + MIN_WAIT;
+    if lacks_a_host(history, &shutdown) {
         Some(TransitCause::NoSuccessor)
     } else {
-        let mut actions = history.faults_during(transit).map(|fault| fault.action);
-        actions.any(separates_members).then_some(TransitCause::UnreachableSuccessor)
+        (has_waited && history.has_silent_member(&shutdown)).then_some(TransitCause::UnreachableSuccessor)
     }
 }
 
-/// Whether all members are down, replaced, drained or leaving at some moment of a period.
+/// Whether all members are down, drained or leaving at some moment of a period.
 pub(super) fn lacks_a_host(history: &History, period: &Range<Moment>) -> bool {
     use ClusterEvent::{Fenced, MemberStatusChanged};
 
@@ -59,11 +87,8 @@ pub(super) fn lacks_a_host(history: &History, period: &Range<Moment>) -> bool {
         if hosts.is_empty() && event.at >= period.start {
             return true;
         }
-        if let Some(new) = started_member(&event.value) {
-            hosts.retain(|_, host| !history.is_replaced(*host, event.at));
-            if is_host(history, new) {
-                hosts.insert(event.process, new);
-            }
+        if let Some(new) = started_member(&event.value).filter(|new| is_host(history, *new)) {
+            hosts.insert(event.process, new);
         }
         match &event.value {
             Event::Cluster(MemberStatusChanged { member, to: MemberStatus::Leaving, .. }) => {
@@ -84,10 +109,4 @@ fn is_host(history: &History, id: MemberId) -> bool {
         _ => None,
     });
     member.is_some_and(|member| member.kinds.iter().any(|kind| kind.as_str() == "room"))
-}
-
-/// A fault of the database or of a clock does not, and a connection that was reset is opened again at once.
-fn separates_members(action: Action) -> bool {
-    matches!(action.kind(), Some(FaultKind::Crash | FaultKind::Stall | FaultKind::Network))
-        && action != Action::ResetConnections
 }

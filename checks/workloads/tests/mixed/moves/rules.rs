@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use crate::activations::is_split_brain;
 use crate::feature::{Rule, Verdict, ensure, rules};
-use crate::grains::movable::Closed;
+use crate::grains::movable::{Closed, Opened};
 use crate::grains::room::RoomTick;
 use crate::history::{History, Succession};
 use crate::memory::MAX_TRANSIT;
@@ -23,7 +22,9 @@ fn grain_never_starts_from_an_older_state(history: &History) -> Verdict {
     for Succession { old, new } in history.successions().into_iter().filter(|it| !it.is_reset()) {
         let found = &new.opened.found;
         if found.opening != Some(old.opened.number) {
-            let is_split = is_split_brain(history, old.activation, new.activation);
+            let source = history.observed::<Opened>().find(|opened| Some(opened.number) == found.opening).unwrap();
+            let hosts = [source.process.unwrap().host, old.activation.process.host];
+            let is_split = history.may_be_split(hosts, &(source.at..old.opened.at));
             ensure!(history.permits("Split brain", is_split), "{:?} follows {:?}", new.opened, old.opened);
             continue;
         }

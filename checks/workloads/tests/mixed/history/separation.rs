@@ -1,0 +1,103 @@
+//! Whether the injected faults entitle a cluster to continue without a running member.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use gristmill::monitoring::ClusterEvent;
+use gristmill_testkit::FaultKind;
+use gristmill_testkit::internal::{Action, Event, Fault, Host, ProcessId};
+
+use super::{History, begins_a_shutdown, started_member};
+use crate::recorder::Moment;
+use crate::setup::Membership;
+
+/// No member is given up after a shorter silence.
+const MIN_SILENCE: Duration = Duration::from_secs(2);
+
+/// A new member counts towards the majority after this time.
+const SETTLING_TIME: Duration = Duration::from_secs(1);
+
+impl History {
+    /// Whether a process has lost its membership, and the faults of this period justify that. It may find out later.
+    pub(crate) fn is_rightly_evicted(&self, process: ProcessId, period: &Range<Moment>) -> bool {
+        use ClusterEvent::{ActivationsDiscarded, Fenced};
+
+        let mut later = self.events_of(process).filter(|event| event.at.time >= period.start.time);
+        self.may_be_evicted(process.host, period)
+            && later.any(|it| {
+                matches!(it.value, Event::Ended | Event::Cluster(Fenced { .. } | ActivationsDiscarded { .. }))
+            })
+    }
+
+    /// Whether the other members could take this one for dead during a period, or it could lose its majority.
+    pub(crate) fn may_be_evicted(&self, host: Host, period: &Range<Moment>) -> bool {
+        let own = self.faults_during(period).filter(|fault| silences(fault) && hosts_of(fault).contains(&host));
+        own.map(|fault| fault.duration).sum::<Duration>() >= MIN_SILENCE || self.may_be_outnumbered(period)
+    }
+
+    /// Whether two hosts could each serve a grain, without a way to learn of the other. A stalled host serves nothing.
+    pub(crate) fn may_be_split(&self, hosts: [Host; 2], period: &Range<Moment>) -> bool {
+        let faults = || self.faults_during(period);
+        let is_cut = faults().any(|fault| cuts_links(&fault) && hosts_of(&fault).iter().any(|it| hosts.contains(it)));
+        is_cut && (self.setup.membership == Membership::Majority || faults().any(|fault| cuts_database(&fault)))
+    }
+
+    /// Whether a member was unresponsive, so that others may have had to wait for it.
+    pub(crate) fn has_silent_member(&self, period: &Range<Moment>) -> bool {
+        self.faults_during(period).any(|fault| silences(&fault) || is_crash(&fault))
+    }
+
+    /// Whether half of the members have failed, or were joining or leaving during a failure.
+    fn may_be_outnumbered(&self, period: &Range<Moment>) -> bool {
+        let has_witness = self.setup.membership == Membership::Witness;
+        // With a witness, only a side that runs and reaches the database can win.
+        let divides = |fault: &Fault| match fault.action {
+            Action::Partition | Action::CutLink | Action::SlowNetwork => true,
+            _ => !has_witness && (silences(fault) || is_crash(fault)),
+        };
+        let faults: Vec<_> = self.faults_during(period).collect();
+        let Some(first) = self.faults().find(|fault| divides(fault) && faults.contains(fault)) else { return false };
+        let silence = |fault: &Fault| if is_crash(fault) { MIN_SILENCE } else { fault.duration };
+        let failures = || faults.iter().filter(|fault| silences(fault) || is_crash(fault));
+
+        let mut absent: BTreeSet<_> = failures().flat_map(hosts_of).collect();
+        absent.extend(faults.iter().filter(|fault| has_witness && cuts_database(fault)).flat_map(hosts_of));
+        absent.extend(self.changing_hosts(self.moment_at(first.at.time.saturating_sub(SETTLING_TIME))..period.end));
+        failures().map(silence).sum::<Duration>() >= MIN_SILENCE && 2 * absent.len() >= self.setup.members
+    }
+
+    fn changing_hosts(&self, period: Range<Moment>) -> impl Iterator<Item = Host> {
+        let events = self.events.iter().filter(move |event| period.contains(&event.at));
+        let changes = events.filter(|event| begins_a_shutdown(event) || started_member(event).is_some());
+        changes.filter_map(|event| Some(event.process?.host)).filter(|host| *host != Host::Client)
+    }
+}
+
+/// Both ends of a link, or else twice the same host.
+fn hosts_of(fault: &Fault) -> [Host; 2] {
+    let peer = if fault.action == Action::CutLink { fault.peer } else { fault.member };
+    [fault.member, peer].map(Host::Member)
+}
+
+fn is_crash(fault: &Fault) -> bool {
+    fault.action.kind() == Some(FaultKind::Crash)
+}
+
+/// A connection that was reset is opened again at once.
+const fn silences(fault: &Fault) -> bool {
+    cuts_links(fault) || matches!(fault.action, Action::Stall | Action::SlowNetwork)
+}
+
+const fn cuts_links(fault: &Fault) -> bool {
+    match fault.action {
+        Action::Partition | Action::Disconnect => true,
+        // Otherwise it is the link to the client.
+        Action::CutLink => fault.peer != fault.member,
+        _ => false,
+    }
+}
+
+const fn cuts_database(fault: &Fault) -> bool {
+    matches!(fault.action, Action::Disconnect | Action::LoseDatabase | Action::StaggeredOutage | Action::Outage)
+}
