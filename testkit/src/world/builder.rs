@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gristmill::ClusterConfigBuilder;
 
-use super::fault::FaultKind;
+use super::fault::{Action, FaultKind};
 use super::handle::World;
 use super::plan::Plan;
 use super::report::{Failure, print_history};
@@ -69,6 +69,22 @@ impl WorldBuilder {
     /// turn. With two or more members, a test can then assert that a movable grain keeps its state.
     pub const fn only_rolling_restarts(mut self) -> Self {
         self.0.has_only_rolling_restarts = true;
+        self
+    }
+
+    /// Adds deploys that start extra members: a rolling restart or upgrade with a surge of one member, a scale-out by
+    /// two members that leave again, and a new member that starts while all others shut down.
+    /// [`only_rolling_restarts`](Self::only_rolling_restarts) excludes only the last.
+    pub fn surges(mut self) -> Self {
+        self.0.deploys.extend([Action::Surge, Action::SurgeUpgrade, Action::ScaleOut, Action::ReplaceAll]);
+        self
+    }
+
+    /// Adds a deploy whose first member crashes about a second after each start, or sooner. The deploy is cancelled
+    /// after three crashes, and stops no other member. It also occurs with
+    /// [`only_rolling_restarts`](Self::only_rolling_restarts).
+    pub fn crashing_version(mut self) -> Self {
+        self.0.deploys.push(Action::CrashLoop);
         self
     }
 

@@ -1,6 +1,7 @@
 //! Performs one run: advances the time, and runs each process that has something to do.
 
 mod clock;
+mod deploy;
 mod faults;
 mod member;
 mod supervisor;

@@ -14,6 +14,12 @@ pub(super) const MAX_SHORT_FAULT: Duration = Duration::from_secs(10);
 /// The longest fault with `long_faults`.
 pub(super) const MAX_LONG_FAULT: Duration = Duration::from_secs(120);
 
+/// How often the member of [`Action::CrashLoop`] crashes. A call becomes a poison message after eight crashes.
+pub(super) const CRASHES_OF_A_LOOP: usize = 3;
+
+/// The longest time for which that member runs.
+pub(super) const MAX_UPTIME: Duration = Duration::from_secs(1);
+
 /// A group of faults that a simulation injects, unless it is excluded with
 /// [`WorldBuilder::without_fault`](crate::WorldBuilder::without_fault).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -121,6 +127,11 @@ actions! {
     LimitedDatabase: "limited-database", Some(FaultKind::Outage);
     SlowCommit: "slow-commit", Some(FaultKind::Commit);
     BlockedCommits: "blocked-commits", Some(FaultKind::Outage);
+    Surge: "surge", Some(FaultKind::Restart);
+    SurgeUpgrade: "surge-upgrade", None;
+    ScaleOut: "scale-out", Some(FaultKind::Restart);
+    ReplaceAll: "replace-all", Some(FaultKind::Restart);
+    CrashLoop: "crash-loop", Some(FaultKind::Crash);
 }
 
 impl Action {
@@ -130,12 +141,19 @@ impl Action {
             || matches!(self, Self::SlowCommit)
     }
 
-    /// Whether random runs inject it into the cluster. They do not wait in real time.
+    /// Whether all random runs may inject it into the cluster. They do not wait in real time.
     #[must_use]
     pub const fn is_random(self) -> bool {
         !matches!(self, Self::CrashInRealTime | Self::CallerCrash | Self::GrainOutage)
             && !matches!(self, Self::RefuseLink | Self::HangDataLane | Self::LimitedDatabase)
             && !matches!(self, Self::SlowCommit | Self::BlockedCommits)
+            && !self.adds_members()
+    }
+
+    /// Whether it is a deploy that starts extra members. Only an option of the builder enables it.
+    #[must_use]
+    pub const fn adds_members(self) -> bool {
+        matches!(self, Self::Surge | Self::SurgeUpgrade | Self::ScaleOut | Self::ReplaceAll | Self::CrashLoop)
     }
 
     /// Whether it makes something unavailable for its duration, which `long_faults` may extend.
@@ -145,12 +163,12 @@ impl Action {
             || matches!(self, Self::Outage | Self::StaggeredOutage | Self::LoseDatabase)
     }
 
-    /// Whether it only replaces members gracefully, one at a time.
+    /// Whether it stops the existing members only gracefully, and one at a time.
     pub(super) const fn is_rolling(self) -> bool {
         matches!(
             self,
             Self::Restart | Self::RollingRestart | Self::Canary | Self::RollingUpgrade | Self::RollingRollback
-        )
+        ) || matches!(self, Self::Surge | Self::SurgeUpgrade | Self::ScaleOut | Self::CrashLoop)
     }
 
     pub(super) const fn needs_database(self) -> bool {
@@ -224,6 +242,11 @@ impl fmt::Display for Fault {
             Action::UpgradeAll => write!(f, "all members are upgraded to the next version at once"),
             Action::RollingRollback => write!(f, "a rollback to the first version begins with {member}"),
             Action::RollbackAll => write!(f, "all members are rolled back to the first version at once"),
+            Action::Surge => write!(f, "an extra member joins for a rolling restart"),
+            Action::SurgeUpgrade => write!(f, "an extra member joins for a rolling upgrade to the next version"),
+            Action::ScaleOut => write!(f, "extra members join at once, and leave after {time:?}"),
+            Action::ReplaceAll => write!(f, "all members shut down at once, and a new one starts {time:?} later"),
+            Action::CrashLoop => write!(f, "an extra member is deployed that crashes {time:?} after each start"),
         }
     }
 }

@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+/// The hosts for the extra members of a deploy. Their numbers follow those of the members.
+pub(super) const SPARE_HOSTS: usize = 2;
+
 /// A simulated machine, which runs one process at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Host {

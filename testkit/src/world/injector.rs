@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use gristmill::ClusterIdentity;
 
-use super::fault::{Action, Fault, FaultKind, MAX_LONG_FAULT, MAX_SHORT_FAULT};
+use super::fault::{Action, CRASHES_OF_A_LOOP, Fault, FaultKind, MAX_LONG_FAULT, MAX_SHORT_FAULT, MAX_UPTIME};
 use super::plan::{Plan, PlannedFault, Point, PointKind, ReachedPoint};
 use super::random::{Random, hash};
 
@@ -69,6 +69,7 @@ impl Injector {
         let plan = Plan { seed, faults: Vec::from_iter(draw_caller_crash(seed, space)) };
         let mut drawn = draw_faults(seed, space);
         drawn.extend(draw_limited_database(seed, space));
+        drawn.extend(draw_deploy(seed, space, &drawn));
         Self { drawn, ..Self::planned(&plan, space.numbering) }
     }
 
@@ -137,6 +138,22 @@ fn draw_limited_database(seed: u64, space: &FaultSpace) -> Option<DrawnFault> {
     let position = random.below(space.random_positions() / 2);
     let duration = random.milliseconds(2_000..=MAX_SHORT_FAULT.as_millis() as u64);
     Some(DrawnFault { position, delay: Duration::ZERO, fault: Fault::new(Action::LimitedDatabase, 0, duration) })
+}
+
+/// Half of the seeds have one that adds members. It has its own random numbers too.
+fn draw_deploy(seed: u64, space: &FaultSpace, others: &[DrawnFault]) -> Option<DrawnFault> {
+    let mut random = Random::new(seed, "deploy");
+    let crashes = others.iter().filter(|drawn| drawn.fault.action.kind() == Some(FaultKind::Crash)).count();
+    let mut actions: Vec<_> = space.actions.iter().copied().filter(|action| action.adds_members()).collect();
+    actions.retain(|action| *action != Action::CrashLoop || crashes + CRASHES_OF_A_LOOP <= MAX_RANDOM_FAULTS);
+    if random.one_in(2) {
+        return None;
+    }
+
+    let action = *actions.get(random.below(actions.len()))?;
+    let longest = if action == Action::CrashLoop { MAX_UPTIME.as_millis() as u64 } else { 3_000 };
+    let fault = Fault::new(action, random.below(space.members), random.milliseconds(0..=longest));
+    Some(DrawnFault { position: random.below(space.random_positions()), delay: Duration::ZERO, fault })
 }
 
 fn draw_faults(seed: u64, space: &FaultSpace) -> Vec<DrawnFault> {

@@ -92,7 +92,7 @@ impl Node {
     /// Overrides the settings through which a node would reach the real world.
     fn connect(&self, builder: ClusterConfigBuilder) -> ClusterConfigBuilder {
         let process = self.process;
-        let members = self.shared.lock().members;
+        let members = self.shared.lock().hosts_in_use();
         let seeds = if self.settings.has_witness { 0 } else { members };
         let mut builder = builder
             .network(Arc::new(SimulatedNetwork { shared: self.shared.clone(), process }))

@@ -165,6 +165,7 @@ impl<'a> Search<'a> {
             && (action != Action::Disconnect || is_included(FaultKind::Outage))
             && (action != Action::StaggeredOutage || self.settings.has_long_faults)
             && (action != Action::LimitedDatabase || self.settings.has_limited_database)
+            && (!action.adds_members() || self.settings.deploys.contains(&action))
             && (self.settings.has_database || !action.needs_database())
             && (run.has_next_version || !action.needs_next_version())
     }

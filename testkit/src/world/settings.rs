@@ -4,7 +4,7 @@ use std::sync::Arc;
 use gristmill::ClusterConfigBuilder;
 use gristmill::storage::{GrainStorage, MemoryStorage};
 
-use super::fault::FaultKind;
+use super::fault::{Action, FaultKind};
 
 type Configure = dyn Fn(ClusterConfigBuilder) -> ClusterConfigBuilder + Send + Sync;
 
@@ -16,6 +16,8 @@ pub(super) struct Settings {
     pub(super) has_long_faults: bool,
     pub(super) has_limited_database: bool,
     pub(super) has_only_rolling_restarts: bool,
+    /// The enabled actions among those that add members.
+    pub(super) deploys: Vec<Action>,
     pub(super) has_database: bool,
     pub(super) has_witness: bool,
     #[cfg(feature = "sqlite")]
@@ -44,6 +46,7 @@ impl Default for Settings {
             has_long_faults: false,
             has_limited_database: false,
             has_only_rolling_restarts: false,
+            deploys: Vec::new(),
             has_database: true,
             has_witness: true,
             #[cfg(feature = "sqlite")]

@@ -41,6 +41,8 @@ pub(super) struct State {
     pub(super) backend: Option<Arc<dyn GrainStorage>>,
     /// Zero until the test starts the cluster.
     pub(super) members: usize,
+    /// The spare hosts on which a deploy keeps a member running.
+    pub(super) extra_members: usize,
     /// The client owns it, because its network refers to this state.
     pub(super) client_config: Weak<ClusterConfig>,
     pub(super) commands: Vec<Command>,
@@ -139,6 +141,7 @@ impl Shared {
             database: Database::new(seed),
             backend,
             members: 0,
+            extra_members: 0,
             client_config: Weak::new(),
             commands: Vec::new(),
             injector,
@@ -180,6 +183,10 @@ impl State {
     /// The true time since the Unix epoch.
     pub(super) fn wall_clock(&self) -> Duration {
         START_TIME + self.jumped + self.now
+    }
+
+    pub(super) const fn hosts_in_use(&self) -> usize {
+        self.members + self.extra_members
     }
 
     pub(super) fn process(&self) -> Option<ProcessId> {
@@ -291,8 +298,10 @@ impl State {
             Some(ProcessId { host: Host::Member(member), .. }) => member,
             _ => 0,
         };
-        fault.member = (here + fault.member) % self.members;
-        fault.peer = (here + fault.peer) % self.members;
+        // An extra member may still be shutting down.
+        let hosts = self.hosts_in_use().max(here + 1);
+        fault.member = (here + fault.member) % hosts;
+        fault.peer = (here + fault.peer) % hosts;
         self.inject(delay, fault);
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::fault::{Action, Fault, MAX_LONG_FAULT};
+use super::fault::{Action, Fault, MAX_LONG_FAULT, MAX_UPTIME};
 use super::plan::{Plan, PlannedFault, Point, PointKind, ReachedPoint};
 
 const BRIEF: Duration = Duration::from_millis(200);
@@ -26,6 +26,8 @@ pub(super) const PASSES: &[Pass] = &[
     Pass::new(Action::LateCommit, Selection::Each(PointKind::Commit), BRIEF),
     Pass::new(Action::Stall, Selection::Each(PointKind::StepBegin), UNTIL_EVICTED),
     Pass::new(Action::Restart, Selection::Each(PointKind::StepBegin), Duration::ZERO),
+    Pass::new(Action::Surge, Selection::EachEffect, Duration::ZERO),
+    Pass::new(Action::CrashLoop, Selection::EachEffect, MAX_UPTIME),
 ];
 
 /// The next version may have other commits and steps.

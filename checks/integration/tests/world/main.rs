@@ -3,6 +3,7 @@
 
 mod callers;
 mod capacity;
+mod deploys;
 mod faults;
 mod hangs;
 mod history;

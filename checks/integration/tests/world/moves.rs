@@ -46,6 +46,11 @@ fn rolling_restarts_keep_a_movable_state() {
 }
 
 #[test]
+fn surges_keep_a_movable_state() {
+    deploys().surges().seeds(3).simulate(async |world| assert_eq!(hit_once(world, 2).await.score().await, Ok(1)));
+}
+
+#[test]
 fn finds_a_field_that_does_not_move() {
     let report = failure(deploys().seeds(0), async |world| assert_eq!(hit_once(world, 2).await.bonus().await, Ok(1)));
     assert_in_order(&report, &["match/final: deactivated", "match/final: receives its moved state", "after 1 fault:"]);

@@ -3,7 +3,8 @@
 use std::time::{Duration, SystemTime};
 
 use super::clock::Direction;
-use super::supervisor::{Rollout, Supervisor};
+use super::deploy::Rollout;
+use super::supervisor::Supervisor;
 use crate::world::database::{Condition, Interruption, Period};
 use crate::world::fault::{Action, Fault, SKEW_DURATION};
 use crate::world::history::{Event, Version};
@@ -99,6 +100,11 @@ impl BeginningFault<'_> {
             Action::UpgradeAll => self.supervisor.deploy(Rollout::AllAtOnce, Some(Version::Next)),
             Action::RollingRollback => self.supervisor.deploy(Rollout::RollingFrom(member), Some(Version::First)),
             Action::RollbackAll => self.supervisor.deploy(Rollout::AllAtOnce, Some(Version::First)),
+            Action::Surge => self.supervisor.deploy(Rollout::SurgeFrom(member), None),
+            Action::SurgeUpgrade => self.supervisor.deploy(Rollout::SurgeFrom(member), Some(Version::Next)),
+            Action::ScaleOut => self.supervisor.deploy(Rollout::ScaleOut(duration), None),
+            Action::ReplaceAll => self.supervisor.deploy(Rollout::ReplaceAll(duration), None),
+            Action::CrashLoop => self.supervisor.deploy(Rollout::CrashLoop(duration), None),
         }
     }
 
@@ -159,7 +165,7 @@ impl BeginningFault<'_> {
         self.degrade_database(Condition::Down, Some(Host::Client));
 
         let state = &mut *self.shared.lock();
-        for other in (0..state.members).filter(|other| *other != self.fault.member) {
+        for other in (0..state.hosts_in_use()).filter(|other| *other != self.fault.member) {
             let host = Host::Member(other);
             let duration = state.database.shorten_outage(self.fault.duration);
             state.database.degrade(Period { condition: Condition::Down, host: Some(host), until: self.now + duration });

@@ -1,20 +1,24 @@
 //! Keeps the members running and performs deploys, as an orchestrator would.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill::{ClusterContext, Kind};
 
+use super::deploy::{CRASH_BACKOFF, Rollout, Step};
 use super::member::Member;
+use crate::world::fault::{Action, Fault};
 use crate::world::history::Version;
-use crate::world::host::{Host, ProcessId};
+use crate::world::host::{Host, ProcessId, SPARE_HOSTS};
 use crate::world::node::Program;
 use crate::world::process::Process;
 use crate::world::settings::Settings;
 use crate::world::state::{CreateKinds, Shared};
 
 pub(super) struct Supervisor {
+    /// Including the spare hosts.
     pub(super) members: Vec<Member>,
     pub(super) next_kinds: Option<Vec<Kind>>,
     /// The end of the last fault, apart from the downtime of members.
@@ -22,26 +26,13 @@ pub(super) struct Supervisor {
     /// The time until which a crash keeps a member down. The timeout of the recovery begins then.
     pub(super) downtime_until: Duration,
     create_kinds: Arc<CreateKinds>,
-    /// The members that a deploy is replacing. Its next batch waits until they have started.
-    restarting: Vec<usize>,
-    batches: VecDeque<Batch>,
+    /// What remains of all deploys.
+    steps: VecDeque<Step>,
+    /// The end of the previous step.
+    last_step: Duration,
     shared: Shared,
     settings: Arc<Settings>,
     seed: u64,
-}
-
-/// The members that a deploy replaces.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Rollout {
-    Only(usize),
-    RollingFrom(usize),
-    AllAtOnce,
-}
-
-struct Batch {
-    members: Vec<usize>,
-    /// `None` keeps the version of each.
-    version: Option<Version>,
 }
 
 impl Supervisor {
@@ -52,8 +43,8 @@ impl Supervisor {
             faults_until: Duration::ZERO,
             downtime_until: Duration::ZERO,
             create_kinds: Arc::new(Vec::new),
-            restarting: Vec::new(),
-            batches: VecDeque::new(),
+            steps: VecDeque::new(),
+            last_step: Duration::ZERO,
             shared,
             settings,
             seed,
@@ -61,7 +52,7 @@ impl Supervisor {
     }
 
     pub(super) fn start(&mut self, create_kinds: Arc<CreateKinds>) {
-        let count = self.shared.lock().members;
+        let count = self.shared.lock().members + SPARE_HOSTS;
         self.members = (0..count).map(|number| Member::new(number, self.shared.clone())).collect();
         self.create_kinds = create_kinds;
     }
@@ -77,24 +68,21 @@ impl Supervisor {
         self.member(number).process().filter(|process| process.id == id)
     }
 
-    /// Restarts members gracefully, after any earlier deploy.
+    /// Begins a deploy after any earlier one.
     pub(super) fn deploy(&mut self, rollout: Rollout, version: Option<Version>) {
-        let count = self.members.len();
-        let batches = match rollout {
-            Rollout::Only(member) => vec![vec![member]],
-            Rollout::RollingFrom(first) => (0..count).map(|offset| vec![(first + offset) % count]).collect(),
-            Rollout::AllAtOnce => vec![(0..count).collect()],
-        };
-        self.batches.extend(batches.into_iter().map(|members| Batch { members, version }));
+        self.steps.extend(rollout.steps(self.shared.lock().members, version));
         self.continue_deploy();
     }
 
     pub(super) fn supervise(&mut self, now: Duration) {
         self.continue_deploy();
+        let members = self.shared.lock().members;
+        let hosts = self.shared.lock().hosts_in_use();
         // The first member forms the cluster, which is faster than a race between all.
         let mut may_join = true;
-        for member in &mut self.members {
-            if member.process().is_none() && member.down_until <= now && (may_join || !member.is_new()) {
+        for (number, member) in self.members.iter_mut().enumerate().take(hosts) {
+            let may_start = may_join || !member.is_new() || number >= members;
+            if member.process().is_none() && member.down_until <= now && may_start {
                 let next_kinds = self.next_kinds.as_ref().filter(|_| member.version == Version::Next);
                 let next_kinds = next_kinds.cloned().unwrap_or_default();
                 let program = Program { create_kinds: Arc::clone(&self.create_kinds), next_kinds };
@@ -111,7 +99,8 @@ impl Supervisor {
     /// Checks that all members run, and that each node has exactly these in its topology.
     pub(super) fn check_agreement(&self, client: Option<&ClusterContext>) -> Result<(), String> {
         let mut contexts = Vec::new();
-        for member in &self.members {
+        let hosts = self.shared.lock().hosts_in_use();
+        for member in self.members.iter().take(hosts) {
             contexts.push(member.context().ok_or_else(|| format!("{} is not running", member.host))?);
         }
         let mut ids: Vec<_> = contexts.iter().map(|context| context.id()).collect();
@@ -123,7 +112,7 @@ impl Supervisor {
                 return Err(format!("{} has other members in its topology", context.address()));
             }
         }
-        Ok(())
+        if self.steps.is_empty() { Ok(()) } else { Err("a deploy has not finished".into()) }
     }
 
     pub(super) fn has_unsaved_state(&self) -> bool {
@@ -131,16 +120,46 @@ impl Supervisor {
     }
 
     fn continue_deploy(&mut self) {
-        self.restarting.retain(|number| self.members.get(*number).and_then(Member::context).is_none());
-        if !self.restarting.is_empty() {
-            return;
+        let now = self.shared.lock().now;
+        while let Some(step) = self.steps.front().cloned()
+            && self.perform(step, now)
+        {
+            self.steps.pop_front();
+            self.last_step = now;
         }
-        let Some(Batch { members, version }) = self.batches.pop_front() else { return };
-        for &number in &members {
-            let member = self.member(number);
-            member.version = version.unwrap_or(member.version);
+    }
+
+    /// Returns whether the step is complete.
+    fn perform(&mut self, step: Step, now: Duration) -> bool {
+        match step {
+            Step::Restart(hosts, version) => self.terminate(hosts, version),
+            Step::Add(hosts, version) => {
+                self.shared.lock().extra_members = hosts.len();
+                let version = version.unwrap_or(self.member(0).version);
+                for host in hosts {
+                    self.member(host).version = version;
+                }
+            }
+            Step::Remove(hosts) => {
+                self.shared.lock().extra_members = 0;
+                self.terminate(hosts, None);
+            }
+            Step::Crash(host) => {
+                self.shared.lock().inject(Duration::ZERO, Fault::new(Action::Crash, host, CRASH_BACKOFF));
+            }
+            Step::Sleep(duration) => return now >= self.last_step + duration,
+            Step::AwaitStart(mut hosts) => return hosts.all(|host| self.member(host).context().is_some()),
+            Step::AwaitReady(mut hosts) => return hosts.all(|host| self.member(host).context().is_some()),
+            Step::AwaitExit(mut hosts) => return hosts.all(|host| self.member(host).process().is_none()),
+        }
+        true
+    }
+
+    fn terminate(&mut self, hosts: Range<usize>, next_version: Option<Version>) {
+        for host in hosts {
+            let member = self.member(host);
+            member.version = next_version.unwrap_or(member.version);
             member.terminate();
         }
-        self.restarting = members;
     }
 }
