@@ -7,7 +7,7 @@ mod transit;
 use gristmill_testkit::internal::Internals as _;
 use tokio::time::sleep;
 
-pub(crate) use self::transit::MAX_TRANSIT;
+pub(crate) use self::transit::{MAX_TRANSIT, lacks_a_host};
 use crate::caller::{Caller, Mode, TIMEOUT};
 use crate::change::Grain;
 use crate::feature::{Feature, operation};

@@ -135,7 +135,7 @@ impl Summary {
             let faults = Action::ALL
                 .iter()
                 .copied()
-                .filter(|action| action.is_random())
+                .filter(|action| action.is_random() || action.adds_members())
                 .chain([Action::LimitedDatabase])
                 .map(fault_name);
             let expected = workload::expected_counts().map(String::from).chain(faults);

@@ -39,7 +39,7 @@ pub(crate) struct Setup {
     limit: Option<NonZeroUsize>,
     pub(crate) singleton: Option<Grain>,
     memory_budget: Option<usize>,
-    has_long_faults: bool,
+    pub(crate) has_long_faults: bool,
 }
 
 /// What decides which members continue after a failure.
@@ -94,6 +94,6 @@ impl Setup {
         if self.has_long_faults {
             builder = builder.long_faults();
         }
-        with_limited_database(builder)
+        with_limited_database(builder.surges().crashing_version())
     }
 }

@@ -26,6 +26,9 @@ impl gristmill::Grain for Lobby {
         if let Some(json) = &moved {
             self.memory = serde_json::from_str(json).unwrap();
         }
+        if self.memory.fails_to_open(Grain::Lobby, &self.recorder) {
+            return Err(GrainError::internal("as planned"));
+        }
         self.memory.open(Grain::Lobby, &self.recorder).await;
         if moved.is_some() && self.recorder.recorded(|opened: &Opened| opened.grain == Grain::Lobby) == 2 {
             return Err(GrainError::new(ErrorCode::Unavailable, "as planned"));

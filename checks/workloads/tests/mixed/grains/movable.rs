@@ -36,11 +36,29 @@ pub(crate) struct Opened {
     pub(crate) found: Memory,
 }
 
+/// Until this time, `on_activate` fails for a state that has moved.
+#[derive(Debug)]
+pub(crate) struct StartsFail {
+    pub(crate) until: Duration,
+}
+
+/// It has done so.
+pub(crate) struct StartFailed(pub(crate) Grain);
+
 /// `on_deactivate` returns.
 #[derive(Debug)]
 pub(crate) struct Closed(pub(crate) Memory);
 
 impl Memory {
+    pub(super) fn fails_to_open(&self, grain: Grain, recorder: &Recorder) -> bool {
+        let now = recorder.now().time;
+        let fails = self.opening.is_some() && recorder.recorded(|it: &StartsFail| now < it.until) > 0;
+        if fails {
+            recorder.record(StartFailed(grain));
+        }
+        fails
+    }
+
     pub(super) async fn open(&mut self, grain: Grain, recorder: &Recorder) {
         let number = recorder.recorded::<Opened>(|_| true);
         recorder.record_and_note(Opened { grain, number, found: self.clone() });

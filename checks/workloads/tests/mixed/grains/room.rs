@@ -58,8 +58,12 @@ impl Room {
     }
 
     #[call(on_activate)]
-    async fn open(&mut self, recorder: &Recorder) {
+    async fn open(&mut self, recorder: &Recorder) -> Result<(), CallError> {
+        if self.memory.fails_to_open(Grain::Room, recorder) {
+            return Err(CallError::failed("as planned"));
+        }
         self.memory.open(Grain::Room, recorder).await;
+        Ok(())
     }
 
     #[call(on_deactivate)]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use gristmill::monitoring::ClusterEvent;
+use gristmill::monitoring::{ClusterEvent, Operation};
 use gristmill_testkit::FaultKind;
 use gristmill_testkit::internal::{Action, Event, Fault, Host, ProcessId};
 
@@ -69,7 +69,10 @@ impl History {
 
     fn changing_hosts(&self, period: Range<Moment>) -> impl Iterator<Item = Host> {
         let events = self.events.iter().filter(move |event| period.contains(&event.at));
-        let changes = events.filter(|event| begins_a_shutdown(event) || started_member(event).is_some());
+        let is_command = |event: &Event| {
+            matches!(event, Event::Cluster(ClusterEvent::Ordered { operation: Operation::Drain | Operation::Host, .. }))
+        };
+        let changes = events.filter(move |it| begins_a_shutdown(it) || is_command(it) || started_member(it).is_some());
         changes.filter_map(|event| Some(event.process?.host)).filter(|host| *host != Host::Client)
     }
 }
@@ -80,8 +83,9 @@ fn hosts_of(fault: &Fault) -> [Host; 2] {
     [fault.member, peer].map(Host::Member)
 }
 
+/// Each crash of a crash loop is a fault of its own.
 fn is_crash(fault: &Fault) -> bool {
-    fault.action.kind() == Some(FaultKind::Crash)
+    fault.action.kind() == Some(FaultKind::Crash) && fault.action != Action::CrashLoop
 }
 
 /// A connection that was reset is opened again at once.

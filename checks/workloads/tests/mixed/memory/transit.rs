@@ -79,8 +79,8 @@ fn cause_on(history: &History, holder: ProcessId, period: &Range<Moment>) -> Opt
 }
 
 /// Whether all members are down, drained or leaving at some moment of a period.
-pub(super) fn lacks_a_host(history: &History, period: &Range<Moment>) -> bool {
-    use ClusterEvent::{Fenced, MemberStatusChanged};
+pub(crate) fn lacks_a_host(history: &History, period: &Range<Moment>) -> bool {
+    use ClusterEvent::{Fenced, MemberQuarantined, MemberStatusChanged};
 
     let mut hosts = BTreeMap::new();
     for event in history.events.iter().take_while(|event| event.at < period.end) {
@@ -91,7 +91,9 @@ pub(super) fn lacks_a_host(history: &History, period: &Range<Moment>) -> bool {
             hosts.insert(event.process, new);
         }
         match &event.value {
-            Event::Cluster(MemberStatusChanged { member, to: MemberStatus::Leaving, .. }) => {
+            Event::Cluster(
+                MemberStatusChanged { member, to: MemberStatus::Leaving, .. } | MemberQuarantined { member, .. },
+            ) => {
                 hosts.retain(|_, host| *host != member.id);
             }
             Event::Ended | Event::Cluster(Fenced { .. }) => _ = hosts.remove(&event.process),

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use crate::feature::{Rule, Verdict, ensure, rules};
-use crate::grains::movable::{Closed, Opened};
+use crate::grains::movable::{Closed, Opened, StartFailed};
 use crate::grains::room::RoomTick;
 use crate::history::{History, Succession};
-use crate::memory::MAX_TRANSIT;
+use crate::memory::{MAX_TRANSIT, lacks_a_host};
 
 pub(super) const RULES: &[Rule] = rules![
     grain_never_starts_from_an_older_state,
@@ -17,6 +17,9 @@ pub(super) const RULES: &[Rule] = rules![
 
 /// A tick waits for the turns ahead of it.
 const MAX_TICK_DELAY: Duration = Duration::from_secs(1);
+
+/// Between two attempts to start a grain.
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
 fn grain_never_starts_from_an_older_state(history: &History) -> Verdict {
     for Succession { old, new } in history.successions().into_iter().filter(|it| !it.is_reset()) {
@@ -62,12 +65,18 @@ fn moved_grain_resumes_without_a_caller(history: &History) -> Verdict {
     for Succession { old, new } in moves(history) {
         let Some(ended) = old.activation.ended else { continue };
         let transit = ended..new.opened.at;
-        let is_prompt = transit.end.time <= ended.time + MAX_TRANSIT;
-        let is_recovering = history.has_faults(&transit) && transit.end < history.settled_at();
+        let failure =
+            history.observed::<StartFailed>().rfind(|it| it.0 == new.opened.grain && transit.contains(&it.at));
+        let due = failure.map_or(ended.time, |failure| failure.at.time + MAX_BACKOFF);
+        let is_prompt = transit.end.time <= due + MAX_TRANSIT;
+        let is_delayed = history.has_faults(&transit) || lacks_a_host(history, &transit);
+        let is_recovering = is_delayed && transit.end < history.settled_at();
         ensure!(is_prompt || is_recovering, "{:?} is late for a move at {ended:?}", new.opened);
 
         history.count(format!("move: {:?}", new.opened.grain));
-        if history.fails_to_activate(new.opened.grain, &transit) {
+        if failure.is_some() {
+            history.count("move: outlasts failing starts");
+        } else if history.fails_to_activate(new.opened.grain, &transit) {
             history.count("move: repeats on_activate");
         }
     }

@@ -13,6 +13,9 @@ pub(super) const fn may_lose_runner(fault: Fault) -> bool {
         fault.action,
         Action::Restart
             | Action::RollingRestart
+            | Action::Surge
+            | Action::SurgeUpgrade
+            | Action::ScaleOut
             | Action::Canary
             | Action::RollingUpgrade
             | Action::RollingRollback
