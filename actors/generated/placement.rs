@@ -141,6 +141,9 @@ pub struct OfferedParcel {
     pub contents: ::prost::bytes::Bytes,
     #[prost(bool, tag = "5")]
     pub has_flush: bool,
+    /// The grain has failed to start from it on the holder.
+    #[prost(bool, tag = "6")]
+    pub has_failed: bool,
 }
 impl ::prost::Name for OfferedParcel {
     const NAME: &'static str = "OfferedParcel";
@@ -186,9 +189,13 @@ pub struct Parcel {
     /// The message that `on_deactivate` has handed over.
     #[prost(bytes = "bytes", optional, tag = "4")]
     pub handed_over: ::core::option::Option<::prost::bytes::Bytes>,
-    /// Why a member that exits has dropped the memory. The receiver reports that too.
+    /// A loss for the receiver to report. Version 0.1.4 sets it if it exits. Later versions set it only with `in_doubt`,
+    /// for a receiver that does not know that field.
     #[prost(string, optional, tag = "5")]
     pub drop_cause: ::core::option::Option<::prost::alloc::string::String>,
+    /// Replaces `memory` and `timers` if the outcome of the grain's last commit is unknown.
+    #[prost(message, optional, tag = "6")]
+    pub in_doubt: ::core::option::Option<CommitInDoubt>,
 }
 impl ::prost::Name for Parcel {
     const NAME: &'static str = "Parcel";
@@ -198,5 +205,51 @@ impl ::prost::Name for Parcel {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/gristmill.placement.Parcel".into()
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CommitInDoubt {
+    #[prost(message, required, tag = "1")]
+    pub if_undone: MovedMemory,
+    #[prost(message, required, tag = "2")]
+    pub if_stored: MovedMemory,
+    /// The key of the commit's receipt. If it is empty, the version of the grain's record shows the outcome.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub receipt: ::prost::bytes::Bytes,
+    /// No member removes the receipt before this time.
+    #[prost(uint64, tag = "4")]
+    pub valid_until: u64,
+    #[prost(fixed64, tag = "5")]
+    pub version_before: u64,
+    #[prost(fixed64, tag = "6")]
+    pub version_after: u64,
+}
+impl ::prost::Name for CommitInDoubt {
+    const NAME: &'static str = "CommitInDoubt";
+    const PACKAGE: &'static str = "gristmill.placement";
+    fn full_name() -> ::prost::alloc::string::String {
+        "gristmill.placement.CommitInDoubt".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/gristmill.placement.CommitInDoubt".into()
+    }
+}
+/// The fields of a `Parcel` that belong to a movable struct grain.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MovedMemory {
+    /// Absent if the grain is to start from its default.
+    #[prost(bytes = "bytes", optional, tag = "1")]
+    pub state: ::core::option::Option<::prost::bytes::Bytes>,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub timers: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+impl ::prost::Name for MovedMemory {
+    const NAME: &'static str = "MovedMemory";
+    const PACKAGE: &'static str = "gristmill.placement";
+    fn full_name() -> ::prost::alloc::string::String {
+        "gristmill.placement.MovedMemory".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/gristmill.placement.MovedMemory".into()
     }
 }

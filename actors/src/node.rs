@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use arc_swap::ArcSwapOption;
 use gristmill_core::placement::deactivation::Cause;
-use gristmill_core::placement::moves::SealedParcel;
+use gristmill_core::placement::moves::{MARKER, SealedParcel};
 use gristmill_core::placement::{Location, Unresolved};
 use gristmill_core::request::{NotDeliveredReason, RetryBudget};
 use gristmill_core::{Member, RequestId, Timestamp};
@@ -321,6 +321,11 @@ impl Node {
     #[inline]
     pub(crate) fn successor(&self) -> Option<&Arc<Self>> {
         self.successor.get()
+    }
+
+    /// Whether another member owns a grain, and would fetch its parcel.
+    pub(crate) fn has_successor_for(&self, grain: &ClusterIdentity) -> bool {
+        self.view.load().owner(grain).is_some_and(|owner| owner.id != self.me.id && owner.kinds.contains(MARKER))
     }
 
     /// Whether this node has its own activations of a [local kind](crate::Kind::local).

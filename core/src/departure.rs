@@ -137,7 +137,7 @@ pub enum Activity {
     Steps,
     /// Everything that belongs to jobs.
     Jobs,
-    /// Waiting for a flush that could move with its grain instead.
+    /// Waiting for a flush or a commit that could move with its grain instead.
     Flushes,
     /// Commits. Those in flight get an unknown outcome.
     Commits,

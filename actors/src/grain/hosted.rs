@@ -427,7 +427,6 @@ async fn report_lifecycle(
 ) {
     let cluster = &context.cluster;
     let started = started.await.map_err(|error| Unresolved::ActivationFailed(error.to_string()));
-    let is_in_doubt = matches!(&started, Ok(Err(SpawnErr::StartupFailed(error))) if has_unknown_outcome(error));
     let ended = match started.and_then(|started| started.map_err(activation_error)) {
         Ok(running) => {
             context.activated();
@@ -440,10 +439,6 @@ async fn report_lifecycle(
             Ended::Deactivated(context.activation, ending.get().reason())
         }
         Err(refusal) => {
-            // An actor also fails to start if it is drained or killed meanwhile.
-            if matches!(refusal, Unresolved::ActivationFailed(_)) && !is_in_doubt && !ending.has_begun() {
-                context.drop_arrived_memory(&refusal);
-            }
             ending.end(Cause::Stopped, Start::Now);
             Ended::NotActivated(context.activation, refusal)
         }
@@ -469,10 +464,6 @@ fn activation_error(error: SpawnErr) -> Unresolved {
         Some(error) if error.is_transient() => Unresolved::Unavailable(why),
         Some(_) | None => Unresolved::ActivationFailed(why),
     }
-}
-
-fn has_unknown_outcome(error: &ActorProcessingErr) -> bool {
-    error.is::<HandlerTimeout>() || to_grain_error(error).is_some_and(|error| error.code == ErrorCode::Unknown)
 }
 
 fn to_grain_error(error: &ActorProcessingErr) -> Option<GrainError> {

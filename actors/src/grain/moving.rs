@@ -2,23 +2,19 @@
 //! it leaves.
 #![cfg_attr(not(feature = "serde"), allow(dead_code, reason = "most parts of a parcel belong to struct grains"))]
 
-use std::fmt::Display;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gristmill_core::departure::Next;
 use gristmill_core::placement::deactivation::{Ending, Unsaved};
-use gristmill_core::placement::moves::{MARKER, SealedParcel};
+use gristmill_core::placement::moves::SealedParcel;
 use prost::Message;
 
 use super::GrainContext;
-use crate::call::parcel::Parcel;
+use crate::call::parcel::{self, CommitInDoubt, MovedMemory, Parcel};
 use crate::runtime::sync::lock;
 use crate::telemetry::losses::Loss;
 use crate::telemetry::{observer, warn_throttled};
-
-const MAX_PARCEL_LEN: usize = 1 << 20;
-const MAX_CAUSE_CHARS: usize = 400;
 
 /// Exists only while an activation starts from a parcel, or once it has packed one.
 #[derive(Debug, Default)]
@@ -37,17 +33,17 @@ impl Parcels {
 struct Arrived {
     parcel: Arc<Parcel>,
     failed_starts: u32,
-    is_opened: bool,
-    is_message_read: bool,
+    /// Why the grain has not got the message that was handed over. That is a loss only if its start succeeds.
+    unread_cause: Option<Cow<'static, str>>,
 }
 
 impl GrainContext {
     /// In [`on_deactivate`](super::Grain::on_deactivate), leaves a message for the next activation, which reads it with
     /// [`handed_over`](Self::handed_over). That activation starts without a caller. It needs no storage backend.
     ///
-    /// This does nothing unless the grain moves because a member joins, leaves or is drained. A message above 1 MiB is
-    /// dropped, which is logged and counted in `lost_moved_states`. A struct grain uses `#[grain(memory, movable)]`
-    /// instead. A hosted actor calls these two methods in `post_stop` and `pre_start`.
+    /// This does nothing unless the grain moves because a member joins, leaves or is drained. A message that does not
+    /// fit into a frame is dropped, which is logged and counted in `lost_moved_states`. A struct grain uses
+    /// `#[grain(memory, movable)]` instead. A hosted actor calls these two methods in `post_stop` and `pre_start`.
     ///
     /// ```
     /// use gristmill::{Call, DeactivationReason, Grain, GrainContext, GrainError, Reply};
@@ -85,7 +81,7 @@ impl GrainContext {
         match M::decode(self.read_handed_over()?) {
             Ok(message) => Some(message),
             Err(error) => {
-                self.drop_arrived_memory(&error);
+                self.reject_handed_over(&error);
                 None
             }
         }
@@ -93,7 +89,7 @@ impl GrainContext {
 
     fn hand_over_encoded(&self, encode: &dyn Fn() -> Vec<u8>) {
         // An earlier message could be older than the grain's last turn.
-        if !self.ending().is_some_and(Ending::has_begun_hook) {
+        if !self.has_begun_hook() {
             let identity = &self.identity;
             warn_throttled!(self.cluster.original_node(), %identity, "hand_over has no effect outside on_deactivate");
         } else if self.is_moving() {
@@ -102,20 +98,15 @@ impl GrainContext {
         }
     }
 
-    fn read_handed_over(&self) -> Option<Bytes> {
-        self.with_arrived(|arrived| {
-            arrived.is_message_read = true;
-            arrived.parcel.handed_over.clone()
-        })?
+    fn reject_handed_over(&self, error: &prost::DecodeError) {
+        self.with_arrived(|arrived| arrived.unread_cause = Some(error.to_string().into()));
     }
 
-    /// Reports memory that cannot be packed. The metrics and problems of a member that exits vanish with it, so this
-    /// returns a [`Parcel::drop_cause`] for its successor.
-    pub(crate) fn report_unpackable(&self, cause: &dyn Display) -> Option<String> {
-        self.report_loss(Loss::MovedState, cause);
-        let node = self.cluster.original_node();
-        let exits = node.departure.state().next() == Some(Next::Exit);
-        (exits && self.has_successor()).then(|| cause.to_string().chars().take(MAX_CAUSE_CHARS).collect())
+    fn read_handed_over(&self) -> Option<Bytes> {
+        self.with_arrived(|arrived| {
+            arrived.unread_cause = None;
+            arrived.parcel.handed_over.clone()
+        })?
     }
 }
 
@@ -126,23 +117,20 @@ impl GrainContext {
             Ok(parcel) => parcel,
             Err(error) => return self.report_loss(Loss::of_parcel(sealed.has_flush), &error),
         };
-        if let Some(cause) = parcel.drop_cause.take() {
+        if let Some(cause) = parcel.drop_cause.take_if(|_| parcel.in_doubt.is_none()) {
             self.report_loss(Loss::MovedState, &cause);
         }
         if !parcel.is_empty() {
             observer::state_arrived(&self.identity);
         }
-        let parcel = Arc::new(parcel);
-        let arrived = Arrived { parcel, failed_starts: sealed.failed_starts, is_opened: false, is_message_read: false };
+        let unread_cause = parcel.handed_over.is_some().then_some("on_activate has not called handed_over".into());
+        let arrived = Arrived { parcel: Arc::new(parcel), failed_starts: sealed.failed_starts, unread_cause };
         lock(&self.background).parcels.get_or_insert_default().arrived = Some(arrived);
     }
 
-    /// The parcel from which this activation starts, until it is active. The caller must use or drop its `memory`.
-    pub(crate) fn open_parcel(&self) -> Option<Arc<Parcel>> {
-        self.with_arrived(|arrived| {
-            arrived.is_opened = true;
-            Arc::clone(&arrived.parcel)
-        })
+    /// The parcel from which this activation starts, until it is active.
+    pub(crate) fn arrived_parcel(&self) -> Option<Arc<Parcel>> {
+        self.with_arrived(|arrived| Arc::clone(&arrived.parcel))
     }
 
     /// The flush in that parcel.
@@ -152,30 +140,35 @@ impl GrainContext {
 
     /// Records that the flush is stored or reported as lost.
     pub(crate) fn forget_arrived_flush(&self) {
-        self.with_arrived(|arrived| Arc::make_mut(&mut arrived.parcel).flush = None);
-        // A flush alone is no reason to run hooks, which could undo a stop or a deletion.
-        let is_used_up = |parcels: &mut Box<Parcels>| parcels.arrived.as_ref().is_some_and(|it| it.parcel.is_empty());
-        lock(&self.background).parcels.take_if(is_used_up);
+        self.change_arrived(|parcel| parcel.flush = None);
     }
 
-    /// Gives up the memory in the parcel, because no further start could use it.
-    pub(crate) fn drop_arrived_memory(&self, cause: &dyn Display) {
-        if self.with_arrived(|arrived| Arc::make_mut(&mut arrived.parcel).clear_memory()) == Some(true) {
-            self.report_loss(Loss::MovedState, cause);
-        }
+    /// The commit in that parcel whose outcome is unknown.
+    pub(super) fn arrived_doubt(&self) -> Option<CommitInDoubt> {
+        self.with_arrived(|arrived| arrived.parcel.in_doubt.clone())?
+    }
+
+    /// Replaces that commit by the state that holds.
+    pub(super) fn resolve_arrived_doubt(&self, memory: MovedMemory) {
+        self.change_arrived(|parcel| parcel.set_memory(memory));
+    }
+
+    fn change_arrived(&self, change: impl FnOnce(&mut Parcel)) {
+        self.with_arrived(|arrived| change(Arc::make_mut(&mut arrived.parcel)));
+        // An empty parcel is no reason to run hooks, which could undo a stop or a deletion.
+        let is_used_up = |parcels: &mut Box<Parcels>| parcels.arrived.as_ref().is_some_and(|it| it.parcel.is_empty());
+        lock(&self.background).parcels.take_if(is_used_up);
     }
 
     /// Forgets the parcel, which the first turn outdates. Another version of the program may have packed parts that
     /// this one has not used.
     pub(super) fn finish_arrival(&self) {
         let parcels = lock(&self.background).parcels.take_if(|parcels| parcels.arrived.is_some());
-        let Some(Arrived { parcel, is_opened, is_message_read, .. }) = parcels.and_then(|it| it.arrived) else {
-            return;
-        };
-        if !is_opened && parcel.memory.is_some() {
-            self.report_loss(Loss::MovedState, &"its kind is not a struct grain on this member");
-        } else if !is_message_read && parcel.handed_over.is_some() {
-            self.report_loss(Loss::MovedState, &"on_activate has not called handed_over");
+        let Some(Arrived { parcel, unread_cause, .. }) = parcels.and_then(|it| it.arrived) else { return };
+        if parcel.memory.is_some() && !self.known_driver().is_some_and(|driver| driver.is_movable()) {
+            self.report_loss(Loss::MovedState, &"its kind is not movable in this version of the program");
+        } else if let Some(cause) = unread_cause {
+            self.report_loss(Loss::MovedState, &cause);
         }
     }
 
@@ -196,14 +189,18 @@ impl GrainContext {
         self.ending().is_some_and(Ending::is_moving)
     }
 
+    /// Whether the grain has run its last turn.
+    pub(crate) fn has_begun_hook(&self) -> bool {
+        self.ending().is_some_and(Ending::has_begun_hook)
+    }
+
     /// Whether another member owns the grain, and would fetch its parcel.
     pub(crate) fn has_successor(&self) -> bool {
-        let node = self.cluster.original_node();
-        node.view.load().owner(&self.identity).is_some_and(|it| it.id != node.me.id && it.kinds.contains(MARKER))
+        self.cluster.original_node().has_successor_for(&self.identity)
     }
 
     pub(crate) fn max_parcel_len(&self) -> usize {
-        MAX_PARCEL_LEN.min(self.cluster.original_node().peers.local().config().frame_limit / 4)
+        parcel::max_len(self.cluster.original_node().peers.local().config().frame_limit)
     }
 
     /// Adds to the parcel that this activation leaves. `add` runs under a lock.
@@ -233,12 +230,13 @@ impl GrainContext {
         let limit = self.max_parcel_len();
         if len > limit {
             let cause = format_args!("it has {len} bytes, and at most {limit} can move");
-            let drop_cause = if parcel.clear_memory() { self.report_unpackable(&cause) } else { None };
+            if parcel.clear_memory() {
+                self.report_loss(Loss::MovedState, &cause);
+            }
             if parcel.encoded_len() > limit {
                 self.report_loss(Loss::UnsavedState, &cause);
                 return None;
             }
-            parcel.drop_cause = drop_cause;
         }
         (!parcel.is_empty()).then(|| parcel.seal(failed_starts))
     }

@@ -160,8 +160,8 @@ impl GrainContext {
     /// Encodes the running timers. Commands that are not confirmed have no effect.
     pub(super) fn moved_timers(&self) -> Vec<Bytes> {
         let now = self.cluster.original_node().clock.now();
-        let timers = lock(&self.background).tasks.as_mut().and_then(|tasks| tasks.timers.take());
-        let Some(timers) = timers else { return Vec::new() };
+        let background = lock(&self.background);
+        let Some(timers) = background.tasks.as_ref().and_then(|tasks| tasks.timers.as_ref()) else { return Vec::new() };
         let table = lock(&timers.table);
         table.values().filter_map(|timer| Some(timer.to_moved(now)?.encode_to_vec().into())).collect()
     }

@@ -61,6 +61,11 @@ pub enum Unhealthy {
     /// with another member is broken. Its outgoing calls continue, and it rejoins when the fault has ended.
     #[error("this member has withdrawn because {0}")]
     Withdrawn(String),
+    /// The member has taken over grains that worked on other members, and cannot start them from their moved state. Its
+    /// program may be unable to decode that state, or `on_activate` may fail. The member keeps the state and retries.
+    /// Shut it down gracefully to move the grains back. Killing it loses their state.
+    #[error("{0}")]
+    MovedState(String),
 }
 
 impl ClusterContext {
@@ -127,7 +132,7 @@ impl ClusterContext {
     /// # Errors
     /// Returns the reason why the node is not ready. Restart the process for [`NotRunning`](Unhealthy::NotRunning), and
     /// for [`Fenced`](Unhealthy::Fenced) with [`OnEviction::Stop`](crate::OnEviction::Stop). Do not restart it for
-    /// [`Isolated`](Unhealthy::Isolated), [`Returning`](Unhealthy::Returning) or [`Withdrawn`](Unhealthy::Withdrawn).
+    /// any other reason.
     pub fn health(&self) -> Result<(), Unhealthy> {
         let node = self.current_node();
         if let Some(reason) = node.departure.fenced() {
@@ -140,7 +145,11 @@ impl ClusterContext {
         if node.departure.has_stopped_serving() {
             return Err(Unhealthy::NotRunning);
         }
-        node.isolated().map_or(Ok(()), |reason| Err(Unhealthy::Isolated(String::clone(&reason))))
+        if let Some(reason) = node.isolated() {
+            return Err(Unhealthy::Isolated(String::clone(&reason)));
+        }
+        let failed = node.checks.failed_arrivals().filter(|failed| failed.is_regression);
+        failed.map_or(Ok(()), |failed| Err(Unhealthy::MovedState(failed.to_string())))
     }
 
     /// Returns all members known to this node, including those that are joining, leaving or dead. A client returns the

@@ -45,6 +45,8 @@ use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity};
 use gristmill_storage::{Sql, StorageError};
 
 pub(crate) use self::actions::CommitStatus;
+#[cfg(feature = "serde")]
+pub(crate) use self::actions::MovedActions;
 pub(crate) use self::background::Needs;
 use self::flusher::{Flusher, FlusherState};
 pub(crate) use self::keyed::KeyedStep;

@@ -32,6 +32,8 @@ pub(crate) enum ErrorSource {
     Destructor,
     Index,
     Flush,
+    #[cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only struct grains are movable"))]
+    UnmovableState,
     /// The `on_activate` of a grain that is recreated after a rollback.
     Reload,
     SingletonActivation,
@@ -40,7 +42,7 @@ pub(crate) enum ErrorSource {
 
 impl ErrorSource {
     /// Log-based alerts may match these texts.
-    const fn message(self) -> &'static str {
+    pub(crate) const fn message(self) -> &'static str {
         match self {
             Self::OneWay => "a one-way message failed",
             Self::Interceptor => "an interceptor has denied a one-way message",
@@ -56,6 +58,7 @@ impl ErrorSource {
             Self::Destructor => "a destructor panicked",
             Self::Index => "grain not indexed",
             Self::Flush => "write-behind changes cannot be stored, so only a change that repairs the state succeeds",
+            Self::UnmovableState => "a movable state cannot move, so the next deployment or scale-out would reset it",
             Self::Reload => "a grain could not be recreated after a rollback",
             Self::SingletonActivation => "a grain did not activate",
             Self::SingletonRestarts => "a singleton keeps restarting",
@@ -64,8 +67,11 @@ impl ErrorSource {
 
     /// Whether the error is already [recorded](Telemetry::failure), as that of a call or an activation.
     const fn is_recorded(self) -> bool {
-        use ErrorSource::{Actor, Destructor, Flush, Index, Reload, SingletonRestarts, Stream, Task};
-        !matches!(self, Task | Stream | Actor | Destructor | Index | Flush | Reload | SingletonRestarts)
+        use ErrorSource::{Actor, Destructor, Flush, Index, Reload, SingletonRestarts, Stream, Task, UnmovableState};
+        !matches!(
+            self,
+            Task | Stream | Actor | Destructor | Index | Flush | Reload | SingletonRestarts | UnmovableState
+        )
     }
 
     /// Whether the log must name every grain, because its data needs a repair.

@@ -57,6 +57,7 @@ use crate::member::KindName;
 use crate::outbox::{Outbox, RequestId};
 use crate::time::Timestamp;
 
+mod arrivals;
 mod drain;
 #[doc(hidden)]
 pub mod internal;
@@ -69,6 +70,7 @@ mod table;
 mod tests;
 mod transfer;
 
+use arrivals::Arrivals;
 use internal::{ActivationsOut, InternalEffect, InternalEvent, InternalInput};
 use local::LocalKinds;
 use pacing::Pacing;
@@ -223,6 +225,7 @@ pub struct Activations {
     /// The parcels of new activations, until the driver takes them.
     resuming: BTreeMap<ActivationId, SealedParcel>,
     transfers: Transfers,
+    arrivals: Arrivals,
     alarm: Alarm,
 }
 
@@ -252,6 +255,7 @@ impl Activations {
             parcels: Parcels::default(),
             resuming: BTreeMap::new(),
             transfers: Transfers::default(),
+            arrivals: Arrivals::default(),
             alarm: Alarm::new(),
         }
     }
@@ -274,7 +278,9 @@ impl Activations {
             match event {
                 InternalEvent::Public(event) => out.event(event),
                 // No public input causes them.
-                InternalEvent::Discarded(_) | InternalEvent::ParcelDropped { .. } => {}
+                InternalEvent::Discarded(_)
+                | InternalEvent::FailedArrivals(_)
+                | InternalEvent::ParcelDropped { .. } => {}
             }
         }
     }
@@ -437,6 +443,7 @@ impl Activations {
         }
         self.send_due_fetches(now, out);
         self.answer_due_polls(now, out);
+        self.arrivals.report(out);
 
         let deadline = self.next_deadline();
         if let Some(timer) = self.alarm.wake_at(now, deadline) {
@@ -694,6 +701,7 @@ impl Activations {
 
     fn activated(&mut self, activation: ActivationId, out: &mut ActivationsOut) {
         let Some(slot) = self.table.of_activation_mut(activation) else { return };
+        self.arrivals.forget(slot.hash);
         // A grain that starts draining before it is active stops without serving a request.
         if slot.state == SlotState::Activating {
             slot.state = SlotState::Active;
@@ -717,6 +725,7 @@ impl Activations {
         let reason = end.as_ref().ok().copied();
         let Some(slot) = self.end_activation(now, activation, end, out) else { return };
         self.parcels.remove(activation);
+        self.arrivals.forget(slot.hash);
         // Only an activation that has started can be in a cache.
         if let Some(reason) = reason.filter(|_| slot.has_started()) {
             out.effect(Effect::Announce(slot.location(self.me), Arc::clone(&slot.identity), reason).into());

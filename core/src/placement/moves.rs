@@ -17,9 +17,12 @@
 //!    resumes where it began.
 //! 8. A leaving member waits for its parcels within its grace period, and [longer](GRACE_EXTENSION) if its process
 //!    keeps running. Dropping a parcel is always safe, and is reported with its [cause](DropCause).
+//! 9. A move ends when the grain has started. After a failed start, the parcel parks again, and the start is retried.
+//!    A member is not ready while it fails to start grains that it has taken from a member that stays.
 //!
 //! The limits are those of the handover. This module is not a stable API.
 
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -57,6 +60,26 @@ pub struct Offer {
     pub identity: Arc<ClusterIdentity>,
     /// A copy.
     pub parcel: SealedParcel,
+    /// Whether the grain has failed to start from it on the holder.
+    pub has_failed: bool,
+}
+
+/// The grains of a member that fail to start from their parcels, with errors that are not transient.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "grains cannot start from their moved state ({grains} in all), such as {example}: {cause}. The state is kept: \
+     roll back the deployment, or deactivate a grain to reset it"
+)]
+pub struct FailedArrivals {
+    /// Their number.
+    pub grains: usize,
+    /// One of them.
+    pub example: Arc<ClusterIdentity>,
+    /// The error of that one.
+    pub cause: String,
+    /// Whether one has worked on a member that stays, so that it would work again without this member. No other failure
+    /// affects readiness, or the rollback of a deployment could make all members unready.
+    pub is_regression: bool,
 }
 
 /// A fetch that has reached the holder.

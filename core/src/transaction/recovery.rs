@@ -16,6 +16,8 @@
 //!
 //! Flushes and the commit of `on_deactivate` are retried instead of undone, because nothing would repeat them.
 
+pub mod moved;
+
 use alloc::boxed::Box;
 use alloc::format;
 use core::time::Duration;
@@ -285,7 +287,8 @@ impl Receipt {
 }
 
 /// The delay after this many failed attempts of a commit.
-pub(crate) fn backoff(attempts: u32, random: u64) -> Duration {
+#[must_use]
+pub fn backoff(attempts: u32, random: u64) -> Duration {
     let half = BACKOFF.delay(attempts) / 2;
     half + jitter(&random.to_be_bytes(), attempts, half)
 }

@@ -300,7 +300,7 @@ impl Simulation {
             match event {
                 InternalEvent::Discarded(activations) => self.count_discard(id, activations),
                 InternalEvent::Public(Event::Drained(_)) => self.push(self.now, SimulationEvent::Drained(id)),
-                InternalEvent::Public(_) | InternalEvent::ParcelDropped { .. } => {}
+                InternalEvent::Public(_) | InternalEvent::FailedArrivals(_) | InternalEvent::ParcelDropped { .. } => {}
             }
         }
         for effect in out.drain_effects() {

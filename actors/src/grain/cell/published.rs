@@ -64,7 +64,9 @@ impl Cell {
     /// Delays the end of the activation until its at-most-once publications have left, unless it is stopped by force.
     pub(super) async fn await_publications(&self) {
         let node = self.context.cluster.original_node();
-        if !self.has_reached(Phase::Aborted) {
+        // The publications of a commit that moves would never leave.
+        let moves_commit = self.context.known_driver().is_some_and(|it| it.is_movable() && !it.pipeline.is_settled());
+        if !self.has_reached(Phase::Aborted) && !moves_commit {
             node.topics.work.await_publications(self.context.activation, node.config.request_timeout).await;
         }
     }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::user_code::Interruption;
 use super::{AnyGrain, Cell, TaskExit, TaskStart};
 use crate::call::outcome::Outcome;
-use crate::call::{ActivationHandle as _, Ended, Envelope, ErrorCode, GrainError, Running};
+use crate::call::{ActivationHandle as _, Ended, Envelope, GrainError, Running};
 use crate::request::serve_backlog;
 use crate::runtime::sync::lock;
 use crate::telemetry::losses::Loss;
@@ -116,16 +116,14 @@ impl Cell {
     }
 
     async fn activate(&self) -> Result<Box<dyn AnyGrain>, Unresolved> {
-        if let Some(flush) = self.context.arrived_flush() {
-            Box::pin(self.store_arrived_flush(flush)).await?;
+        if self.context.is_arriving() {
+            Box::pin(self.finish_moved_commits()).await?;
         }
         let background = self.background_target();
         let admitted = self.admit_activation(background.is_some()).await;
         let permit = admitted.inspect_err(|refusal| self.refuse_callers(refusal))?;
         let made = self.make_grain().await;
         drop(background);
-        let is_in_doubt =
-            matches!(made, Err(Interruption::TimedOut(_)) | Ok(Err(GrainError { code: ErrorCode::Unknown, .. })));
         let refusal = match made {
             Ok(Ok(grain)) => {
                 if let Some((mut permit, driver)) = permit.zip(self.context.known_driver()) {
@@ -141,9 +139,6 @@ impl Cell {
             Ok(Err(error)) => Unresolved::ActivationFailed(error.to_string()),
             Err(interruption) => Unresolved::ActivationFailed(format!("the activation {interruption}")),
         };
-        if matches!(refusal, Unresolved::ActivationFailed(_)) && !is_in_doubt {
-            self.context.drop_arrived_memory(&refusal);
-        }
         self.refuse_callers(&refusal);
         Err(refusal)
     }

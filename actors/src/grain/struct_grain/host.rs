@@ -13,6 +13,7 @@ pub(super) mod changes;
 mod flush;
 pub(super) mod handle;
 mod kind;
+mod move_check;
 mod moving;
 mod presence;
 mod reads;

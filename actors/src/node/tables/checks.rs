@@ -1,10 +1,11 @@
-//! The results of a node's checks of its storage backend, and of the settings of its peers.
+//! The results of a node's checks of its storage backend, of the settings of its peers, and of moved states.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
+use gristmill_core::placement::moves::FailedArrivals;
 use gristmill_messages::MemberId;
 
 /// The members whose settings differ from this node's, with the differences.
@@ -16,6 +17,7 @@ pub(crate) struct Checks {
     has_checked_indexes: AtomicBool,
     storage_warnings: ArcSwap<Vec<String>>,
     other_settings: ArcSwap<OtherSettings>,
+    failed_arrivals: ArcSwapOption<FailedArrivals>,
 }
 
 impl Checks {
@@ -58,5 +60,13 @@ impl Checks {
     /// Returns the previous ones.
     pub(crate) fn replace_other_settings(&self, others: Arc<OtherSettings>) -> Arc<OtherSettings> {
         self.other_settings.swap(others)
+    }
+
+    pub(crate) fn failed_arrivals(&self) -> Option<Arc<FailedArrivals>> {
+        self.failed_arrivals.load_full()
+    }
+
+    pub(crate) fn set_failed_arrivals(&self, failed: Option<FailedArrivals>) {
+        self.failed_arrivals.store(failed.map(Arc::new));
     }
 }

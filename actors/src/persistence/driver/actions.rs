@@ -13,7 +13,13 @@ pub(super) struct Actions {
     pub(super) publications: Vec<oneshot::Receiver<()>>,
     /// The commit waits for these tasks.
     pub(super) announcements: Vec<JoinHandle<()>>,
+    /// One of the closures stops the grain.
+    pub(super) stops: bool,
 }
+
+/// The actions of the turns whose commit is left to the grain's next activation.
+#[cfg(feature = "serde")]
+pub(crate) struct MovedActions(pub(super) Vec<Actions>);
 
 type Action = Box<dyn FnOnce(CommitStatus) + Send>;
 
@@ -23,6 +29,9 @@ pub(crate) enum CommitStatus {
     Confirmed,
     /// Its commit may have been applied.
     InDoubt,
+    /// The same, but the grain is packing the state for that case.
+    #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains move a commit"))]
+    Moved,
 }
 
 impl Actions {
@@ -41,6 +50,20 @@ impl Actions {
     pub(super) fn run(&self, status: CommitStatus) {
         for action in self.closures.take() {
             action(status);
+        }
+    }
+}
+
+#[cfg(feature = "serde")]
+impl MovedActions {
+    /// Whether one of the turns stops its grain.
+    pub(crate) fn stop_grain(&self) -> bool {
+        self.0.iter().any(|actions| actions.stops)
+    }
+
+    pub(crate) fn run(&self) {
+        for actions in &self.0 {
+            actions.run(CommitStatus::Moved);
         }
     }
 }

@@ -58,7 +58,24 @@ impl Driver {
         self.close();
         match self.flusher().map(|flusher| Box::pin(flusher.flush_or_park())) {
             Some(flushed) => flushed.await,
+            None if self.is_movable => Box::pin(self.settle_or_move()).await,
             None => self.pipeline.settled().await,
+        }
+    }
+
+    /// Waits for the last commits of a movable grain, until its member has to leave them to a successor.
+    async fn settle_or_move(&self) {
+        let node = self.node();
+        let must_move = async {
+            node.departure.end_of(Activity::Flushes).await;
+            while !node.has_successor_for(&self.backend.grain) {
+                sleep(OUTAGE_POLL_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.pipeline.settled() => {}
+            () = must_move => {}
         }
     }
 
@@ -101,7 +118,7 @@ impl Driver {
                 return false;
             }
         }
-        let is_stored = has_last_turn && !self.pipeline.lock().machine.is_void();
+        let is_stored = has_last_turn && self.pipeline.is_settled() && !self.pipeline.lock().machine.is_void();
         if is_stored && !self.is_movable {
             self.memory.release();
         }

@@ -99,6 +99,7 @@ impl OpenTurn {
         let stop = backend.stopper();
         if has_returned && self.problem.is_none() {
             self.after_commit(stop);
+            self.actions.get_or_insert_default().stops = true;
         } else if !self.is_interrupted {
             stop();
         }

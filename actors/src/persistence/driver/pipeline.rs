@@ -6,6 +6,8 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
+#[cfg(feature = "serde")]
+use gristmill_core::transaction::recovery::moved::FinalState;
 use gristmill_core::transaction::recovery::{self, Resolution};
 use gristmill_core::transaction::{CommitError, Environment, Verdict};
 #[cfg(feature = "serde")]
@@ -17,6 +19,8 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
 use super::actions::CommitStatus;
+#[cfg(feature = "serde")]
+use super::actions::MovedActions;
 use super::open_turn::OpenTurn;
 use super::permit::TurnPermit;
 use super::subscriptions::SubscriptionCache;
@@ -230,10 +234,14 @@ impl Pipeline {
         self.lock().machine.snapshot().cloned()
     }
 
-    /// See [`Machine::exact_snapshot`].
+    /// See [`Machine::end_for_move`]. Also takes the actions of the commit in doubt.
     #[cfg(feature = "serde")]
-    pub(crate) fn exact_snapshot(&self) -> Option<Snapshot> {
-        self.lock().machine.exact_snapshot().cloned()
+    pub(crate) fn end_for_move(&self) -> Option<(FinalState, MovedActions)> {
+        let PipelineState { machine, in_doubt, .. } = &mut *self.lock();
+        let state = machine.end_for_move()?;
+        let turns = in_doubt.iter_mut().chain(machine.committing_for_mut());
+        let actions = turns.filter_map(|turn| Some(*turn.actions.take()?)).collect();
+        Some((state, MovedActions(actions)))
     }
 
     /// Whether a part of an atomic call waits for its outcome.

@@ -63,6 +63,7 @@ impl Health {
     /// Problems that do not keep the node from serving, one sentence each:
     /// - A member has different settings, or this node cannot reach it.
     /// - The certificate has expired, is in the last tenth of its validity period, or was replaced with unusable files.
+    /// - Grains cannot start from their moved state.
     /// - The database can lose commits, or the member lacks privileges on it.
     /// - The [witness](crate::ClusterConfigBuilder::witness) is unavailable, or the member has
     ///   [withdrawn](Unhealthy::Withdrawn).
@@ -104,6 +105,7 @@ pub(crate) fn warnings(node: &Node) -> Vec<String> {
             warnings.push(format!("{}: {differences}", member.address));
         }
     }
+    warnings.extend(node.checks.failed_arrivals().map(|failed| failed.to_string()));
     warnings.extend(node.links.broken().values().map(ToString::to_string));
     warnings.extend(node.peers.local().certificate_problem());
     warnings

@@ -97,6 +97,8 @@ enum DeferredAction {
     EndMove(ActivationId, Cause),
     /// The grain could not be created.
     Fail(Ended),
+    /// Like `Fail`, for a grain with a parcel.
+    Park(Box<(Ended, Arc<ClusterIdentity>, SealedParcel)>),
     /// The grain has deactivated.
     Forget(ActivationId, Arc<ClusterIdentity>),
     /// This many activations were discarded.
@@ -240,6 +242,10 @@ impl Directory {
                     drains.push((activation, cause));
                 }
                 DeferredAction::Fail(ended) => self.ended(node, ended),
+                DeferredAction::Park(failed) => {
+                    let (ended, identity, parcel) = *failed;
+                    self.parked(node, ended, &identity, parcel);
+                }
                 DeferredAction::Forget(activation, identity) => {
                     node.pids.remove(identity.stable_hash(), activation);
                     node.singletons.activation_ended(&identity);
@@ -441,6 +447,7 @@ impl DirectoryState {
             match event {
                 InternalEvent::Public(event) => self.publish(node, event),
                 InternalEvent::Discarded(activations) => actions.push(DeferredAction::ReportDiscarded(activations)),
+                InternalEvent::FailedArrivals(failed) => node.checks.set_failed_arrivals(failed),
                 InternalEvent::ParcelDropped { identity, has_flush, cause } => {
                     if matches!(cause, DropCause::GracePeriod | DropCause::Halted) {
                         node.telemetry.tally.count_cut_off(&identity);
@@ -585,10 +592,10 @@ impl DirectoryState {
                 if moved.is_some() { DeferredAction::Resume(handle) } else { DeferredAction::Begin(handle) }
             }
             Err(failure) => {
-                if let Some((identity, parcel)) = moved {
-                    node.telemetry.report_loss(Loss::of_parcel(parcel.has_flush), &identity, &failure);
-                }
-                DeferredAction::Fail(Ended::NotActivated(activation, failure))
+                let ended = Ended::NotActivated(activation, failure);
+                let Some((identity, mut parcel)) = moved else { return DeferredAction::Fail(ended) };
+                parcel.failed_starts = parcel.failed_starts.saturating_add(1);
+                DeferredAction::Park(Box::new((ended, identity, parcel)))
             }
         }
     }

@@ -12,6 +12,7 @@ use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberI
 use gristmill_transport::Lane;
 use tokio::time::Instant;
 
+use crate::call::parcel;
 pub(super) use crate::call::schema::placement::FetchRequest;
 use crate::call::schema::placement::{FetchResponse, OfferedParcel, ReleasedParcel};
 use crate::node::{Node, PeerRequest};
@@ -19,9 +20,6 @@ use crate::runtime::timer::deadline_in;
 
 /// It includes the long poll of one second.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The size at which a reply is complete, unless the frame limit is small. Calls queue behind it on the data lane.
-const BATCH_BYTES: usize = 256 * 1024;
 
 /// Returns `None` after a failure.
 pub(super) async fn fetch(node: &Node, holder: Option<Member>, released: Vec<ActivationId>) -> Option<FetchReply> {
@@ -41,7 +39,7 @@ pub(super) fn query(node: &Node, asker: MemberId, released: Vec<ActivationId>) -
         request: node.request_id(),
         asker,
         released,
-        batch_bytes: BATCH_BYTES.min(node.peers.local().config().frame_limit / 4),
+        batch_bytes: parcel::batch_len(node.peers.local().config().frame_limit),
         lease_end: node.clock.now() + node.lease.earliest_eviction().saturating_duration_since(Instant::now()),
     }
 }
@@ -79,13 +77,14 @@ impl FetchResponse {
 }
 
 impl OfferedParcel {
-    fn new(Offer { activation, identity, parcel }: Offer) -> Self {
+    fn new(Offer { activation, identity, parcel, has_failed }: Offer) -> Self {
         Self {
             kind: identity.kind.clone(),
             identity: identity.identity.clone(),
             activation: activation.get(),
             contents: parcel.contents,
             has_flush: parcel.has_flush,
+            has_failed,
         }
     }
 
@@ -95,7 +94,12 @@ impl OfferedParcel {
         // A grain may keep a slice of its parcel, which must not keep the whole reply in memory.
         let contents = Bytes::copy_from_slice(&self.contents);
         let parcel = SealedParcel { contents, has_flush: self.has_flush, failed_starts: 0 };
-        Some(Offer { activation: self.activation.try_into().ok()?, identity: Arc::new(identity), parcel })
+        Some(Offer {
+            activation: self.activation.try_into().ok()?,
+            identity: Arc::new(identity),
+            parcel,
+            has_failed: self.has_failed,
+        })
     }
 }
 
@@ -108,7 +112,7 @@ mod tests {
     fn reply() -> FetchReply {
         let activation = ActivationId::try_from(3).unwrap();
         let parcel = SealedParcel { contents: Bytes::from_static(b"c"), has_flush: true, failed_starts: 0 };
-        let offer = Offer { activation, identity: Arc::new(ClusterIdentity::new("k", "n")), parcel };
+        let offer = Offer { activation, identity: Arc::new(ClusterIdentity::new("k", "n")), parcel, has_failed: false };
         FetchReply {
             offers: vec![offer],
             released: vec![(7, activation)],

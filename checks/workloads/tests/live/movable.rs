@@ -4,6 +4,7 @@ mod commits;
 mod crowds;
 mod grains;
 mod hooks;
+mod rollbacks;
 mod timers;
 mod versions;
 
@@ -204,16 +205,50 @@ fn grain_that_ends_itself_during_the_drain_does_not_move() {
 }
 
 #[test]
-fn state_that_cannot_be_sent_is_reported_once() {
-    for (step, cause) in [(Step::Pad(1 << 20), "bytes"), (Step::SetNan, "not finite"), (Step::BreakSerialize, "a bug")]
+fn state_that_cannot_move_is_reported_before_its_move() {
+    for (step, cause) in [(Step::Pad(16 << 20), "bytes"), (Step::SetNan, "not finite"), (Step::BreakSerialize, "a bug")]
     {
         run_with(without_database, async |world| {
             let site = Site::start(world, plain).await;
             site.run([step.clone()]).await;
+            assert_eq!(count_logged("a movable state cannot move"), 1, "{}", take_log());
+            site.run([Step::Add(1)]).await;
+            assert_eq!(metrics_of(world, site.owner().await).await.unhandled_errors, 1);
             site.begin_move().await;
             site.assert_lost(cause).await;
         });
     }
+}
+
+#[test]
+fn large_state_is_checked_periodically() {
+    run_with(without_database, async |world| {
+        let site = Site::start(world, plain).await;
+        site.run([Step::Pad(100_000)]).await;
+        site.run([Step::SetNan]).await;
+        assert_eq!(count_logged("not finite"), 0);
+        eventually(world, MINUTE, "it is reported", async || count_logged("not finite") == 1).await;
+    });
+}
+
+#[test]
+fn large_state_moves() {
+    run_with(without_database, async |world| {
+        let site = Site::start(world, plain).await;
+        site.run([Step::Pad(15 << 20)]).await;
+        site.begin_move().await;
+        site.assert_kept(1).await;
+    });
+}
+
+#[test]
+fn turn_timeout_undoes_only_the_hung_turn() {
+    run_with(without_database, async |world| {
+        let site = Site::start(world, |events| hooked(events).turn_timeout(SECOND)).await;
+        site.room.run(vec![Step::Add(10), Step::Hang]).await.unwrap_err();
+        site.assert_kept(1).await;
+        assert_eq!(site.events.take(), ["start 1"]);
+    });
 }
 
 #[test]

@@ -163,7 +163,9 @@ async fn only_on_deactivate_hands_over() {
 #[tokio::test(start_paused = true)]
 async fn failed_start_is_retried_with_the_same_state() {
     for is_hosted in [false, true] {
-        for hooks in [Hooks::FailToStart(ErrorCode::Unavailable), Hooks::HangAtStart] {
+        for hooks in
+            [Hooks::FailToStart(ErrorCode::Unavailable), Hooks::FailToStart(ErrorCode::Internal), Hooks::HangAtStart]
+        {
             let site = Site { is_hosted, ..Site::default() };
             let _first = site.first().await;
             site.script.set(hooks.clone());
@@ -194,10 +196,9 @@ async fn second_move_before_the_start_loses_nothing() {
 async fn each_dropped_state_is_logged_and_counted() {
     capture_log();
     for (hooks, cause) in [
-        (Hooks::SendTooMuch, "at most 1048576 can move"),
+        (Hooks::SendTooMuch, "at most 15990784 can move"),
         (Hooks::SendOtherType, "failed to decode"),
         (Hooks::IgnoreMessage, "has not called handed_over"),
-        (Hooks::FailToStart(ErrorCode::Internal), "the lobby is closed"),
     ] {
         let site = Site::default();
         let first = site.first().await;

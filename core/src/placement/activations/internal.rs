@@ -13,7 +13,7 @@ use super::{Effect, Event, Input};
 use crate::member::KindName;
 use crate::outbox::{Outbox, RequestId};
 use crate::placement::deactivation::Cause;
-use crate::placement::moves::{DropCause, FetchQuery, FetchReply, SealedParcel};
+use crate::placement::moves::{DropCause, FailedArrivals, FetchQuery, FetchReply, SealedParcel};
 use crate::placement::{DeactivationReason, Unresolved};
 
 /// The output of [`handle_internal`](super::Activations::handle_internal).
@@ -109,6 +109,8 @@ pub enum InternalEvent {
     Public(Event),
     /// An [`InternalInput::Discard`] has applied to this many activations, possibly none.
     Discarded(usize),
+    /// The grains that fail to start from their parcels have changed.
+    FailedArrivals(Option<FailedArrivals>),
     /// A grain has lost its parcel, unless another member has a copy.
     ParcelDropped {
         /// The grain.

@@ -40,7 +40,12 @@ impl Activations {
         out: &mut ActivationsOut,
     ) {
         let reason = *end.as_ref().unwrap_or(&DeactivationReason::OwnershipMoved);
+        let failure = if let Err(Unresolved::ActivationFailed(cause)) = &end { Some(cause.clone()) } else { None };
         let Some(slot) = self.end_activation(now, activation, end, out) else { return };
+        // A hosted actor also fails to start if it is drained meanwhile.
+        if let Some(cause) = failure.filter(|_| slot.state == SlotState::Activating) {
+            self.arrivals.fail(&slot, cause);
+        }
         let epoch = if slot.has_started() { slot.location(self.me).epoch } else { ActivationEpoch::default() };
         self.table.insert(slot.hash, activation, Arc::clone(&slot.identity), epoch, SlotState::Parked { reason });
         self.parcels.insert(activation, parcel);
@@ -143,6 +148,7 @@ impl Activations {
         let SlotState::Parked { reason } = self.table.of_activation(activation)?.state else { return None };
         self.parcels.remove(activation);
         let slot = self.table.remove(activation)?;
+        self.arrivals.forget(slot.hash);
         out.effect(Effect::Announce(slot.location(self.me), Arc::clone(&slot.identity), reason).into());
         Some(slot.identity)
     }

@@ -120,9 +120,13 @@ impl Activations {
 
         let has_offers = !offers.is_empty();
         let mut accepted = Vec::new();
-        for Offer { activation, identity, parcel } in offers {
+        let holder_stays = self.rendezvous.topology().members().iter().any(|member| member.id == holder);
+        for Offer { activation, identity, parcel, has_failed } in offers {
             let hash = identity.stable_hash();
             if self.may_host(&identity.kind, hash) && self.handover.is_listed(holder, hash, activation) {
+                if holder_stays && !has_failed {
+                    self.arrivals.take_over(hash);
+                }
                 self.park_copy(now, identity, parcel, out);
                 accepted.push(activation);
             }
@@ -204,7 +208,9 @@ impl Activations {
     }
 
     fn offer(&self, activation: ActivationId) -> Option<Offer> {
-        let identity = Arc::clone(&self.table.of_activation(activation)?.identity);
-        Some(Offer { activation, identity, parcel: self.parcels.get(activation)?.clone() })
+        let slot = self.table.of_activation(activation)?;
+        let parcel = self.parcels.get(activation)?.clone();
+        let has_failed = self.arrivals.has_failed(slot.hash);
+        Some(Offer { activation, identity: Arc::clone(&slot.identity), parcel, has_failed })
     }
 }

@@ -12,10 +12,10 @@ use crate::transaction::batch::pipeline::{Batch, BatchKind, BatchPhase};
 use crate::transaction::changes::Stored;
 use crate::transaction::interface::{self, CommitError, Environment, Load, Scan};
 use crate::transaction::outcome::Verdict;
+use crate::transaction::recovery::moved::{Evidence, FinalState};
 use crate::transaction::recovery::{
     Applied, Durability, Effect, Event, Input, RECEIPT_LIFETIME, Receipt, Resolution, Stage,
 };
-use crate::transaction::snapshot::Snapshot;
 use crate::transaction::stored::commit::{RowChange, Write};
 use crate::transaction::stored::keys;
 use crate::wall_time;
@@ -26,7 +26,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         self.recovery.durability = Some(durability);
     }
 
-    /// Makes a memory grain resolve its commits until its end, so that it has an [exact](Self::exact_snapshot) state.
+    /// Makes a memory grain resolve its commits until its end, so that it has a [state to move](Self::end_for_move).
     pub const fn make_movable(&mut self) {
         self.recovery.is_movable = true;
     }
@@ -37,10 +37,36 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         matches!(self.recovery.stage, Stage::Serving)
     }
 
-    /// The state with exactly the turns that have taken effect. `None` while the outcome of one is unknown.
-    #[must_use]
-    pub fn exact_snapshot(&self) -> Option<&Snapshot> {
-        self.snapshot.as_ref().filter(|_| !self.is_broken() && !self.has_diverged && !self.pipeline.has_turn())
+    /// Prevents all further commits of turns, and returns the state for the successor. `None` if no successor could
+    /// find out which turns have taken effect.
+    pub fn end_for_move(&mut self) -> Option<FinalState> {
+        if self.is_broken() || self.has_diverged {
+            return None;
+        }
+        let state = self.final_state();
+        self.status = Status::Broken;
+        state
+    }
+
+    fn final_state(&self) -> Option<FinalState> {
+        let Some((position, batch)) = self.pipeline.batches().enumerate().find(|(_, batch)| batch.has_turn) else {
+            return Some(FinalState { confirmed: self.snapshot.clone()?, in_doubt: None });
+        };
+        let confirmed = batch.base.clone()?;
+        if position > 0 || self.pipeline.phase < BatchPhase::Committing {
+            return Some(FinalState { confirmed, in_doubt: None });
+        }
+
+        let evidence = match (batch.receipt, self.version.current().zip(self.version.pending())) {
+            _ if batch.deletion.is_some() => return None,
+            (Some(Receipt { id, valid_until }), _) => Evidence::Receipt { key: self.receipt_key(id), valid_until },
+            (None, Some((before, after))) => Evidence::Version { before, after },
+            // It was fenced, and waits for its retry.
+            (None, None) => return Some(FinalState { confirmed, in_doubt: None }),
+        };
+        let result = self.recovery.doubt().and_then(|doubt| doubt.result.as_ref()).or(batch.result.as_ref());
+        let if_stored = result.unwrap_or(&confirmed).clone();
+        Some(FinalState { confirmed, in_doubt: Some((evidence, if_stored)) })
     }
 
     /// `None` if a failed commit ends the activation.

@@ -154,7 +154,7 @@ impl Version {
     }
 
     fn of_fence(&self) -> Option<u64> {
-        Some(self.pending()? ^ 1)
+        self.pending().map(fence_of)
     }
 
     pub(crate) fn confirm(&mut self) {
@@ -196,4 +196,9 @@ impl Version {
             unfenced.last_check = now;
         }
     }
+}
+
+/// The version that excludes a commit which would set this one.
+pub(crate) const fn fence_of(version: u64) -> u64 {
+    version ^ 1
 }

@@ -65,7 +65,7 @@ impl Changes {
 
     async fn start(&self, context: &GrainContext) -> Result<(), GrainError> {
         let Activation { definition, driver, view, .. } = &*self.activation;
-        let parcel = context.open_parcel();
+        let parcel = context.arrived_parcel();
         // A grain that has moved resumes without a caller.
         let loaded = if definition.has_hooks() && parcel.is_none() {
             let Some(loaded) = self.load_or_postpone(context).await? else { return Ok(()) };
@@ -74,7 +74,7 @@ impl Changes {
             activate(definition, context, driver).await?
         };
         if let Some(parcel) = &parcel {
-            self.activation.unpack(parcel, loaded.scope());
+            self.activation.unpack(parcel, loaded.scope())?;
         }
         if let Some(hook) = definition.on_activate {
             Box::pin(self.run_on_activate(hook, &*loaded, context)).await?;
@@ -186,6 +186,7 @@ impl Changes {
         view: &dyn AnyView,
     ) -> Result<(), GrainError> {
         let Activation { driver, context, .. } = &*self.activation;
+        self.activation.note_change(&*state);
         let stores_nothing = is_implicit && self.has_nothing_to_store(is_write_behind, current, &*state);
         if is_write_behind
             && !stores_nothing
@@ -209,7 +210,7 @@ impl Changes {
         if needs_commit && self.activation.definition.format.is_none() {
             context.cluster().original_node().config.storage.as_ref().ok_or(StorageError::NoStorage)?;
             if self.activation.moves_memory() {
-                // A commit that stays in doubt would keep the state from moving.
+                // A commit that stays in doubt would delay the move.
                 driver.recovery().check_backend()?;
             }
             driver.recovery().probe_backend();

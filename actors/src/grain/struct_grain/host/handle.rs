@@ -249,6 +249,7 @@ impl ActivationHandle for StructHandle {
     fn sweep(&self, interval: Duration) -> bool {
         let driver = &self.activation.driver;
         driver.check_if_watched();
+        self.activation.check_movable_state();
         let is_recovering = || driver.recovery().is_in_progress();
         if self.activation.take_was_read() || self.has_running_job() || is_recovering() {
             self.cell.reset_idle_time();

@@ -1,15 +1,18 @@
 //! Puts the state and the typed timers of a movable grain into its parcel, and takes them out on the next member.
 //!
-//! The state moves only if it is *exact*: it has every change that was acknowledged or stored, and no other. A turn
-//! that was cut off has run on a clone, so only an unresolved commit prevents a move.
+//! The state that moves has every change that was acknowledged or stored, and no other. A turn that was cut off has run
+//! on a clone. If the outcome of a commit is unknown, the states [before and after it](FinalState) both move.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use gristmill_core::transaction::Snapshot;
+use gristmill_core::transaction::recovery::moved::FinalState;
 use gristmill_messages::logging;
 use prost::Message as _;
 
-use crate::call::parcel::Parcel;
+use crate::call::GrainError;
+use crate::call::parcel::{MovedMemory, Parcel};
 use crate::grain::durable::turn::Scope;
 use crate::grain::panic_message;
 use crate::grain::struct_grain::shared::activation::Activation;
@@ -18,6 +21,7 @@ use crate::grain::struct_grain::shared::definition::{Method, Shape};
 use crate::grain::struct_grain::shared::losses;
 use crate::grain::struct_grain::shared::state::Current;
 use crate::grain::typed_timer::MovedTimer;
+use crate::persistence::MovedActions;
 use crate::telemetry::losses::Loss;
 
 impl Activation {
@@ -38,11 +42,13 @@ impl Activation {
             return;
         };
         // From here on, a loss is that of a move.
-        if self.driver.memory.take()
+        let has_changed = self.driver.memory.take();
+        // The successor has to fence even a part of an atomic call that has only read the default state.
+        if (has_changed || self.driver.pipeline.has_part())
             && let Err(cause) = contained(|| self.pack_with(codec))
+            && has_changed
         {
-            let cause = self.context.report_unpackable(&cause);
-            self.context.pack(|parcel| parcel.drop_cause = cause);
+            self.context.report_loss(Loss::MovedState, &cause);
         }
     }
 
@@ -58,16 +64,17 @@ impl Activation {
 
     /// Replaces the default state by the one that has arrived, and starts its timers.
     #[cold]
-    pub(super) fn unpack(&self, parcel: &Parcel, scope: &Scope) {
-        let Some(memory) = &parcel.memory else { return };
+    pub(super) fn unpack(&self, parcel: &Parcel, scope: &Scope) -> Result<(), GrainError> {
+        let Some((codec, memory)) = self.definition.movable.zip(parcel.memory.as_ref()) else { return Ok(()) };
         self.driver.memory.begin_arrival();
-        if let Err(cause) = self.restore_state(memory, scope) {
-            self.context.drop_arrived_memory(&cause);
-            return;
-        }
+        let state = contained(|| decode(codec, memory, scope))
+            .map_err(|error| GrainError::internal(format_args!("moved state: {error}")))?;
+        let default = self.driver.pipeline.latest_snapshot();
+        self.driver.end_change(Current::of(default.as_ref())?.unsaved(state).into_snapshot(), None);
         for timer in &parcel.timers {
             self.restore_timer(MovedTimer::decode(&**timer).unwrap_or_default(), scope);
         }
+        Ok(())
     }
 
     /// Tells the user how to keep a changed state that is being reset. That may be intended, so it is no warning.
@@ -79,24 +86,36 @@ impl Activation {
     }
 
     fn pack_with(&self, codec: &dyn AnyCodec) -> Result<(), String> {
-        let snapshot = self.driver.pipeline.exact_snapshot();
-        let current = Current::of(snapshot.as_ref()).map_err(|_| "its last commit has failed or is in doubt")?;
-        let memory = codec.checked_json(&*current.state)?;
-        let timers = self.context.moved_timers();
-        self.context.pack(|parcel| {
-            parcel.memory = Some(memory);
-            parcel.timers = timers;
-        });
+        let (FinalState { confirmed, in_doubt }, actions) =
+            self.driver.pipeline.end_for_move().ok_or("its last commit has failed or is in doubt")?;
+        let confirmed = self.encode_memory(codec, &confirmed)?;
+        match in_doubt {
+            None => self.context.pack(|parcel| parcel.set_memory(confirmed)),
+            Some((evidence, state)) => {
+                let if_stored = self.encode_memory_after(&actions, codec, &state)?;
+                self.context.pack(|parcel| parcel.set_in_doubt(evidence, confirmed, if_stored));
+            }
+        }
         Ok(())
     }
 
-    fn restore_state(&self, memory: &[u8], scope: &Scope) -> Result<(), String> {
-        let codec = self.definition.movable.ok_or("its kind is not movable in this version of the program")?;
-        let state = contained(|| decode(codec, memory, scope))?;
-        let default = self.driver.pipeline.latest_snapshot();
-        let default = Current::of(default.as_ref()).map_err(|error| error.message)?;
-        self.driver.end_change(default.unsaved(state).into_snapshot(), None);
-        Ok(())
+    fn encode_memory(&self, codec: &dyn AnyCodec, snapshot: &Snapshot) -> Result<MovedMemory, String> {
+        let current = Current::of(Some(snapshot)).map_err(|error| error.message)?;
+        Ok(MovedMemory { state: Some(codec.checked_json(&*current.state)?), timers: self.context.moved_timers() })
+    }
+
+    /// The turns in doubt may have started or stopped timers, or have stopped the grain.
+    fn encode_memory_after(
+        &self,
+        actions: &MovedActions,
+        codec: &dyn AnyCodec,
+        snapshot: &Snapshot,
+    ) -> Result<MovedMemory, String> {
+        actions.run();
+        if actions.stop_grain() && !self.context.has_begun_hook() {
+            return Ok(MovedMemory::default());
+        }
+        self.encode_memory(codec, snapshot)
     }
 
     fn restore_timer(&self, timer: MovedTimer, scope: &Scope) {
@@ -116,7 +135,7 @@ fn decode(codec: &dyn AnyCodec, json: &[u8], scope: &Scope) -> Result<Arc<AnySta
 }
 
 /// Catches a panic of the user's `Serialize`, `Deserialize` or `Drop`.
-fn contained<T>(convert: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+pub(super) fn contained<T>(convert: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(convert))
         .unwrap_or_else(|panic| Err(format!("converting its state panicked: {}", panic_message(&*panic))))
 }

@@ -7,6 +7,7 @@ use crate::grain::durable::turn::Turn;
 use crate::grain::struct_grain::client::request::Request;
 use crate::grain::struct_grain::shared::definition::GrainState;
 use crate::grain::typed_timer::TimerCommand;
+use crate::persistence::CommitStatus;
 
 impl<G: GrainState> Turn<G> {
     /// Calls a change of this grain once per `period`, as in `turn.start_timer(period, turn.me().tick())`. If an equal
@@ -41,7 +42,11 @@ impl<G: GrainState> Turn<G> {
     fn command_timer<T, E>(&self, call: Request<T, E>, command: TimerCommand) {
         let prepared = call.into_own(self.identity(), "a timer").map(|call| self.prepare_timer(call, command));
         self.scope.driver.pipeline.turn(|turn| match prepared {
-            Ok(Some(pending)) => turn.after_commit(move || pending.apply()),
+            Ok(Some(pending)) => turn.after_verdict(move |status| {
+                if status != CommitStatus::InDoubt {
+                    pending.apply();
+                }
+            }),
             Ok(None) => {}
             Err(problem) => turn.fail(problem),
         });

@@ -1,7 +1,7 @@
 //! What the changes, reads and jobs of one activation share.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
 
 use tokio::sync::SetOnce;
 
@@ -24,6 +24,18 @@ pub(crate) struct Activation {
     pub(crate) reads_in_flight: AtomicUsize,
     /// The revision of the latest unsaved change whose flush must wake the jobs, or 0.
     pub(crate) waking_revision: AtomicU64,
+    pub(crate) move_check: MoveCheck,
+}
+
+/// What is known about whether the state of a movable grain could move.
+#[derive(Default)]
+pub(crate) struct MoveCheck {
+    /// The state has changed since its last check.
+    pub(crate) is_due: AtomicBool,
+    pub(crate) sweeps_to_skip: AtomicU8,
+    pub(crate) is_large: AtomicBool,
+    /// The last check has failed, and was reported.
+    pub(crate) has_failed: AtomicBool,
 }
 
 impl Activation {
@@ -42,6 +54,7 @@ impl Activation {
             was_read: AtomicBool::new(false),
             reads_in_flight: AtomicUsize::new(0),
             waking_revision: AtomicU64::new(0),
+            move_check: MoveCheck::default(),
         }
     }
 

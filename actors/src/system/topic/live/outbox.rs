@@ -77,7 +77,7 @@ impl Route {
         let source = Source::Turn { _work: work, reply: Some(turn.delay_reply()) };
         turn.after_verdict(move |status| match status {
             CommitStatus::Confirmed => self.push(&node, &topic, message, source),
-            CommitStatus::InDoubt => self.change_queue(&node, &topic, |queue| queue.lost += 1),
+            CommitStatus::InDoubt | CommitStatus::Moved => self.change_queue(&node, &topic, |queue| queue.lost += 1),
         });
     }
 

@@ -384,8 +384,8 @@ pub(crate) const DEFECTS: &[Defect] = &[
     Defect {
         name: "TimersStayBehind",
         rule: "timers_move_with_their_state",
-        file: "actors/src/grain/struct_grain/host/moving.rs",
-        text: "parcel.timers = timers;",
+        file: "actors/src/call/parcel.rs",
+        text: "self.timers = timers;",
         replacement: "if !$ON { $0 }",
     },
     // A transient error of `on_activate` drops the state that has arrived.

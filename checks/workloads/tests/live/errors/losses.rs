@@ -22,7 +22,7 @@ impl Canvas {
 fn memory_that_cannot_move_is_a_problem() {
     run(async |world| {
         let context = world.start(2, [Kind::of::<Canvas>()]).await;
-        CanvasClient::new(&context, "a").fill(1 << 20).await.unwrap();
+        CanvasClient::new(&context, "a").fill(16 << 20).await.unwrap();
         context.operator("test").drain(context.owner(("canvas", "a")).unwrap().id).await.unwrap();
         sleep(2 * SECOND).await;
         assert_eq!(problem(world, "moved_state_lost").await["text"], "has dropped the memory of 1 moving grain");

@@ -22,7 +22,6 @@ async fn hit_commit(world: &World, action: Action, member: usize) {
         assert!(world.elapsed() < end, "no commit was hit: {}", take_log());
         inject(world, action, member, Duration::ZERO).await;
     }
-    world.heal();
 }
 
 #[test]
@@ -59,6 +58,7 @@ fn move_waits_for_the_outcome_of_a_commit_in_doubt() {
             site.enqueue([Step::Sleep(2 * SECOND), Step::Add(1), Step::Report, Step::StartTimer('a', SECOND)]).await;
             site.begin_move().await;
             hit_commit(world, action, owner).await;
+            world.heal();
             sleep(5 * SECOND).await;
 
             site.assert_kept(if is_stored { 2 } else { 1 }).await;
@@ -68,14 +68,72 @@ fn move_waits_for_the_outcome_of_a_commit_in_doubt() {
     }
 }
 
+/// Runs a change whose commit stays in doubt, because the room's member loses the database.
+async fn leave_in_doubt(site: &Site<'_>, fault: Action, last_step: Step) {
+    let owner = site.owner().await;
+    site.enqueue([Step::Sleep(2 * SECOND), Step::Add(1), Step::Report, Step::Publish, last_step]).await;
+    hit_commit(site.world, fault, owner).await;
+    inject(site.world, Action::LoseDatabase, owner, 5 * MINUTE).await;
+    // The fence is already in flight.
+    inject(site.world, Action::FailedCommit, owner, Duration::ZERO).await;
+}
+
 #[test]
-fn state_does_not_move_while_its_commit_stays_in_doubt() {
+fn successor_finds_the_outcome_of_a_commit_in_doubt() {
+    for (fault, is_stored) in [(Action::UnacknowledgedCommit, true), (Action::FailedCommit, false)] {
+        run_with(without_witness, async |world| {
+            let site = Site::start(world, plain).await;
+            leave_in_doubt(&site, fault, Step::StartTimer('a', SECOND)).await;
+            site.begin_move().await;
+
+            site.assert_kept(if is_stored { 2 } else { 1 }).await;
+            assert_eq!(count_logged("because the grace period is ending"), 1, "{}", take_log());
+            assert_eq!(reports(&site).await, if is_stored { vec![2] } else { vec![] });
+            assert_eq!(site.events.take().is_empty(), !is_stored);
+        });
+    }
+}
+
+#[test]
+fn stop_in_doubt_takes_effect_only_if_it_is_stored() {
+    for (fault, count) in [(Action::UnacknowledgedCommit, 0), (Action::FailedCommit, 1)] {
+        run_with(without_witness, async |world| {
+            let site = Site::start(world, plain).await;
+            leave_in_doubt(&site, fault, Step::Stop).await;
+            site.begin_move().await;
+            site.assert_kept(count).await;
+            assert_eq!(count_logged("because the grace period is ending"), 1, "{}", take_log());
+        });
+    }
+}
+
+#[test]
+fn commit_in_doubt_outlasts_a_restart_in_an_outage() {
     run_with(without_witness, async |world| {
         let site = Site::start(world, plain).await;
-        inject(world, Action::LoseDatabase, site.owner().await, 5 * MINUTE).await;
+        let owner = site.owner().await;
+        for member in 0..2 {
+            inject(world, Action::LoseDatabase, member, 5 * MINUTE).await;
+        }
         assert!(site.room.run(vec![Step::Add(1), Step::Report]).await.unwrap_err().may_have_committed());
-        site.begin_move().await;
-        site.assert_lost("commit").await;
+        inject(world, Action::Restart, owner, SECOND).await;
+        let waits = async || count_logged("a moved grain waits for the outcome of a commit") > 0;
+        eventually(world, 2 * MINUTE, "the successor waits", waits).await;
+        site.room.count().await.unwrap_err();
+
+        let stored = reports(&site).await;
+        world.await_recovery().await;
+        site.assert_kept(if stored.is_empty() { 1 } else { 2 }).await;
+    });
+}
+
+#[test]
+fn withdrawal_moves_a_commit_in_doubt() {
+    run(async |world| {
+        let site = Site::start(world, hooked).await;
+        leave_in_doubt(&site, Action::UnacknowledgedCommit, Step::Add(10)).await;
+        eventually(world, 2 * MINUTE, "it has moved", async || site.events.take() == ["start 12"]).await;
+        site.assert_kept(12).await;
     });
 }
 
@@ -112,6 +170,7 @@ fn deletion_in_doubt_keeps_the_state_from_moving() {
         site.run([Step::OnDeactivate(vec![Step::Sleep(2 * SECOND), Step::Report, Step::Delete])]).await;
         site.begin_move().await;
         hit_commit(world, Action::UnacknowledgedCommit, owner).await;
+        world.heal();
         sleep(5 * SECOND).await;
         site.assert_lost("is in doubt").await;
     });

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _};
 use gristmill::calls::MetadataKey;
+use gristmill::pubsub::Topic;
 use gristmill::{Kind, Turn, View};
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::time::sleep;
@@ -14,6 +15,7 @@ use tokio::time::sleep;
 use crate::harness::SECOND;
 
 pub(super) const USER: MetadataKey<String> = MetadataKey::new("user");
+const COUNTS: Topic<u32> = Topic::at_most_once("counts");
 
 /// What the hooks and ticks have done. A test reads it without calling the grain.
 #[derive(Default, Clone)]
@@ -35,6 +37,7 @@ pub(super) enum Step {
     Add(u32),
     /// Sends the count to the ledger.
     Report,
+    Publish,
     StartTimer(char, Duration),
     StopTimer(char),
     Sleep(Duration),
@@ -102,6 +105,7 @@ macro_rules! room {
                         Step::Report => {
                             turn.send(LedgerClient::new(turn, "all").add(self.count));
                         }
+                        Step::Publish => turn.publish(&COUNTS, &self.count),
                         Step::StartTimer(label, period) => turn.start_timer(period, turn.me().tick(label)),
                         Step::StopTimer(label) => turn.stop_timer(turn.me().tick(label)),
                         Step::Sleep(time) => sleep(time).await,

@@ -52,12 +52,18 @@ fn on_deactivate_can_delete_the_grain_but_not_stop_it() {
 }
 
 #[test]
-fn refusal_of_on_activate_is_one_loss() {
+fn refusal_of_on_activate_keeps_the_state_until_deactivate() {
     run_with(without_database, async |world| {
         let site = Site::start(world, hooked).await;
         site.run([Step::OnActivate(vec![Step::Refuse])]).await;
         site.begin_move().await;
         sleep(2 * SECOND).await;
-        site.assert_lost("refused").await;
+        let error = site.room.count().await.unwrap_err();
+        assert!(error.to_string().contains("refused"), "{error}");
+        let starts = site.events.take();
+        assert!(starts.len() > 1 && starts.iter().all(|start| start == "start 1"), "{starts:?}");
+
+        site.context.grain(("room", "a")).deactivate().await.unwrap();
+        site.assert_kept(0).await;
     });
 }

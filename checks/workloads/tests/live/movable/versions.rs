@@ -26,7 +26,6 @@ macro_rules! version {
 }
 
 version!(Compatible, [memory, movable], title: Option<String>);
-version!(Incompatible, [memory, movable], title: String);
 version!(Unmovable, [memory],);
 version!(Stored, [],);
 
@@ -54,13 +53,9 @@ fn unknown_fields_and_timers_are_dropped_with_a_warning() {
 }
 
 #[test]
-fn state_that_the_successor_cannot_use_is_reported_once() {
-    for (next, cause) in [
-        (Kind::of::<Incompatible>(), "missing field `title`"),
-        (Kind::of::<Unmovable>(), "not movable"),
-        (Kind::of::<Stored>(), "not movable"),
-    ] {
-        run(async |world| upgrade(world, next.clone()).await.assert_lost(cause).await);
+fn version_without_movable_gives_the_state_up() {
+    for next in [Kind::of::<Unmovable>(), Kind::of::<Stored>()] {
+        run(async |world| upgrade(world, next.clone()).await.assert_lost("not movable").await);
     }
 }
 

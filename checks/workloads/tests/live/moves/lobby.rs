@@ -94,7 +94,7 @@ impl Grain for Lobby {
     async fn on_deactivate(&mut self, _: DeactivationReason, context: &GrainContext) {
         match self.script.hooks() {
             Hooks::SendOtherType => context.hand_over(&self.count.to_string()),
-            Hooks::SendTooMuch => context.hand_over(&"x".repeat(1 << 20)),
+            Hooks::SendTooMuch => context.hand_over(&"x".repeat(16 << 20)),
             Hooks::SendNothing => {}
             _ => context.hand_over(&self.count),
         }

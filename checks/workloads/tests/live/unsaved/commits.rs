@@ -354,7 +354,7 @@ async fn invalid_state_costs_no_earlier_flush() {
 async fn state_that_is_too_large_waits_for_the_database() {
     let mut depot = Depot::start().await;
     depot.report_twice(Fault::Refuse).await;
-    depot.truck.load(1 << 20).await.unwrap();
+    depot.truck.load(16 << 20).await.unwrap();
     assert_eq!(depot.shut_down_and_heal(0, 5 * SECOND).await, Ok(()));
     assert_eq!(depot.stored().await, Some(2));
 }

@@ -1,0 +1,61 @@
+//! Tracks the grains that fail to start from their parcels: rule 9 of [moves](crate::placement::moves).
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::sync::Arc;
+use core::mem::take;
+
+use gristmill_messages::ClusterIdentity;
+
+use super::internal::{ActivationsOut, InternalEvent};
+use super::table::Slot;
+use crate::placement::moves::FailedArrivals;
+
+/// All collections have the hashes of identities as their keys, because each attempt has another slot.
+#[derive(Debug, Default)]
+pub(super) struct Arrivals {
+    /// The grains that this node has taken from a member that stays, and on which they worked.
+    taken_over: BTreeSet<u64>,
+    /// Those of them that have failed here.
+    regressions: BTreeSet<u64>,
+    failures: BTreeMap<u64, (Arc<ClusterIdentity>, String)>,
+    has_changed: bool,
+}
+
+impl Arrivals {
+    pub(super) fn take_over(&mut self, hash: u64) {
+        self.taken_over.insert(hash);
+    }
+
+    pub(super) fn fail(&mut self, slot: &Slot, cause: String) {
+        if self.taken_over.remove(&slot.hash) {
+            self.regressions.insert(slot.hash);
+        }
+        self.failures.insert(slot.hash, (Arc::clone(&slot.identity), cause));
+        self.has_changed = true;
+    }
+
+    pub(super) fn has_failed(&self, hash: u64) -> bool {
+        self.failures.contains_key(&hash)
+    }
+
+    /// Called when a grain has started, or has no slot any more.
+    pub(super) fn forget(&mut self, hash: u64) {
+        self.taken_over.remove(&hash);
+        self.regressions.remove(&hash);
+        self.has_changed |= self.failures.remove(&hash).is_some();
+    }
+
+    pub(super) fn report(&mut self, out: &mut ActivationsOut) {
+        if take(&mut self.has_changed) {
+            out.event(InternalEvent::FailedArrivals(self.summary()));
+        }
+    }
+
+    fn summary(&self) -> Option<FailedArrivals> {
+        let hash = self.regressions.first().or_else(|| self.failures.keys().next())?;
+        let (example, cause) = self.failures.get(hash)?.clone();
+        let is_regression = !self.regressions.is_empty();
+        Some(FailedArrivals { grains: self.failures.len(), example, cause, is_regression })
+    }
+}
