@@ -48,8 +48,8 @@ use crate::telemetry::wording::counted;
 /// | ractor's `stop` or `drain` | the shutdown of [`on_stop`](crate::ClusterConfigBuilder::on_stop); default immediate |
 /// | ractor's `kill`, or the exit of its supervisor | like a crash: [`ShutdownError::Aborted`] |
 ///
-/// Only a graceful shutdown runs `on_deactivate` and stores write-behind state. After any of them, a supervisor can
-/// start a new node at once, with the same ports and storage backend.
+/// Only a graceful shutdown runs `on_deactivate`, hands over movable state and stores write-behind state. After any of
+/// them, a supervisor can start a new node at once, with the same ports and storage backend.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ClusterActor;
 
@@ -137,7 +137,7 @@ impl Shutdown {
     }
 
     /// Stops immediately without notifying the other members, but releases all local resources. It interrupts a
-    /// graceful shutdown that is in progress. Unsaved write-behind changes are lost.
+    /// graceful shutdown that is in progress. Movable state and unsaved write-behind changes are lost.
     #[must_use]
     pub const fn immediate() -> Self {
         Self { grace: None }

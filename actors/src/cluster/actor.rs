@@ -248,8 +248,9 @@ impl RootState {
         if grains > 0 {
             logging::warn!(
                 grains,
-                "the ClusterActor was stopped, so its grains skip on_deactivate and lose unsaved write-behind state: \
-                 configure on_stop(Shutdown::graceful(..)), or send ClusterMessage::Shutdown and await its reply"
+                "the ClusterActor was stopped, so its grains skip on_deactivate and lose movable state and unsaved \
+                 write-behind state: configure on_stop(Shutdown::graceful(..)), or send ClusterMessage::Shutdown and \
+                 await its reply"
             );
         }
     }
