@@ -12,6 +12,7 @@ pub(crate) mod settings;
 pub(crate) mod store;
 mod tables;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -21,7 +22,7 @@ use gristmill_core::placement::deactivation::Cause;
 use gristmill_core::placement::moves::{MARKER, SealedParcel};
 use gristmill_core::placement::{Location, Unresolved};
 use gristmill_core::request::{NotDeliveredReason, RetryBudget};
-use gristmill_core::{Member, RequestId, Timestamp};
+use gristmill_core::{KindName, Member, RequestId, Timestamp};
 use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, TopologyVersion, logging};
 use gristmill_transport::watch;
 use tokio::runtime::Handle;
@@ -89,6 +90,7 @@ pub(crate) enum Role {
 
 /// The shared state of one node instance. A visible field is immutable, or a table that does its own locking.
 pub(crate) struct Node {
+    /// With all its kinds, even during the warm-up.
     pub(crate) me: Member,
     pub(crate) role: Role,
     pub(crate) config: Settings,
@@ -306,6 +308,15 @@ impl Node {
     /// Whether this member hosts grains. False if it is drained.
     pub(crate) fn hosts(&self) -> bool {
         !self.me.kinds.contains(DRAINED)
+    }
+
+    /// The kinds that the topology lists for this node. During the warm-up, it lacks some.
+    pub(crate) fn announced_kinds(&self) -> Arc<BTreeSet<KindName>> {
+        Arc::clone(&self.view.load().topology().member(self.me.id).unwrap_or(&self.me).kinds)
+    }
+
+    pub(crate) fn is_warming_up(&self) -> bool {
+        self.announced_kinds().len() < self.me.kinds.len()
     }
 
     /// Redirects the holders of this instance to the next one. Called once per instance.

@@ -81,6 +81,7 @@ impl ClusterConfig {
                     downing: Downing::default(),
                     witness: false,
                     on_eviction: OnEviction::default(),
+                    warm_up: Duration::ZERO,
                     request_timeout: Duration::from_secs(5),
                     pid_cache: NonZeroUsize::new(1_000_000).unwrap_or(NonZeroUsize::MIN),
                     metrics: true,
@@ -323,11 +324,26 @@ impl ClusterConfigBuilder {
         self
     }
 
+    /// How long a member waits after it has joined, before it takes its share of the grains; default: no wait. If the
+    /// process crashes in that time, no memory of the other members' grains is lost.
+    ///
+    /// [`start_member`](crate::ClusterActor::start_member) does not wait. Calls, subscriptions, shared values and local
+    /// kinds work throughout, but the member is [not ready](crate::Unhealthy::WarmingUp). So a long warm-up slows down
+    /// rollouts and scale-outs.
+    ///
+    /// The member hosts a kind at once if no other member does, or when the last one shuts down or fails. The first
+    /// member of a cluster therefore has no warm-up. Neither has a client, or a member that rejoins.
+    #[doc(alias("crash loop", "slow start"))]
+    pub const fn warm_up(mut self, duration: Duration) -> Self {
+        self.config.settings.warm_up = duration;
+        self
+    }
+
     /// How the node shuts down when its [`ClusterActor`](crate::ClusterActor) gets ractor's `stop` or `drain`, as from
     /// a supervisor's `stop_children_and_wait`.
     ///
-    /// By default it shuts down immediately: `on_deactivate` does not run, and unsaved write-behind state is lost. If
-    /// grains are active, that logs a warning, unless you have chosen [`Shutdown::immediate`] here.
+    /// By default it shuts down immediately: `on_deactivate` does not run, and movable state and unsaved write-behind
+    /// state are lost. If grains are active, that logs a warning, unless you have chosen [`Shutdown::immediate`] here.
     #[doc(alias("supervisor", "graceful stop"))]
     pub const fn on_stop(mut self, how: Shutdown) -> Self {
         self.config.on_stop = Some(how);

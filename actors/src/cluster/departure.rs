@@ -1,6 +1,6 @@
 //! Ends a node instance, and starts what [follows](gristmill_core::departure::Next) it.
 //!
-//! The next member has a new id and the same address. The kinds of an id never change, so members of any version
+//! The next member has a new id and the same address. An id never loses a kind, so members of any version
 //! understand a drain as well as an eviction.
 
 mod withdrawal;

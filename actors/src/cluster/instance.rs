@@ -138,6 +138,8 @@ impl Instance {
             let peers = Peers::new(Arc::clone(&config.network), local, Arc::<Router>::clone(&router), control.clone());
             Node::new(me, role, config.settings.clone(), peers, config.events.clone(), statistics)
         });
+        // The warm-up tests the process, so the next instance needs none.
+        config.settings.warm_up = Duration::ZERO;
 
         let arguments = RemotingArguments { node: Arc::clone(&node), router, listener };
         let remoting = control.scope(spawn_part(REMOTING, RemotingActor, arguments, root)).await?;

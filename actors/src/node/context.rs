@@ -66,6 +66,10 @@ pub enum Unhealthy {
     /// Shut it down gracefully to move the grains back. Killing it loses their state.
     #[error("{0}")]
     MovedState(String),
+    /// The member has joined and can make calls, but its [warm-up](crate::ClusterConfigBuilder::warm_up) has not
+    /// passed.
+    #[error("this member is warming up")]
+    WarmingUp,
 }
 
 impl ClusterContext {
@@ -147,6 +151,9 @@ impl ClusterContext {
         }
         if let Some(reason) = node.isolated() {
             return Err(Unhealthy::Isolated(String::clone(&reason)));
+        }
+        if node.is_warming_up() {
+            return Err(Unhealthy::WarmingUp);
         }
         let failed = node.checks.failed_arrivals().filter(|failed| failed.is_regression);
         failed.map_or(Ok(()), |failed| Err(Unhealthy::MovedState(failed.to_string())))

@@ -56,6 +56,8 @@ pub(crate) enum MemberListMessage {
     FromPeer(PeerRequest),
     /// The last connection to this peer was lost.
     Disconnected(MemberId),
+    /// This peer has begun its shutdown or its drain.
+    PeerDeparts(MemberId),
     /// Explain why this member is or was suspected.
     Explain(MemberId, oneshot::Sender<Option<Explanation>>),
     /// List all known members.

@@ -27,6 +27,8 @@ pub(crate) struct Settings {
     /// The storage backend lists the members and decides which of them continue.
     pub(crate) witness: bool,
     pub(crate) on_eviction: OnEviction,
+    /// Zero after a rejoin.
+    pub(crate) warm_up: Duration,
     pub(crate) request_timeout: Duration,
     pub(crate) pid_cache: NonZeroUsize,
     pub(crate) metrics: bool,

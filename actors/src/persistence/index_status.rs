@@ -150,19 +150,23 @@ pub(crate) async fn scan_entries(storage: &Store, grain: &ClusterIdentity) -> Re
 }
 
 /// Marks as outdated the indexes of this member's kinds that its program does not declare, for example after a
-/// rollback. Does nothing once it has succeeded on this node.
+/// rollback. Does nothing once it has succeeded after the warm-up.
 pub(crate) async fn outdate_unknown(node: &Node, storage: &Store) -> Result<(), StorageError> {
     let is_done = || node.checks.has_checked_indexes();
     if is_done() {
         return Ok(());
     }
 
+    // While this member withholds a kind, the others would build its indexes again.
+    let announced = node.announced_kinds();
     for index in stored_indexes(storage).await? {
-        let is_unknown = node.me.kinds.contains(&*index.kind) && !node.me.kinds.contains(&index.marker());
+        let is_unknown = announced.contains(&*index.kind) && !node.me.kinds.contains(&index.marker());
         if is_unknown && !is_done() {
             IndexRecord::outdate(storage, &index).await?;
         }
     }
-    node.checks.confirm_indexes();
+    if announced.len() >= node.me.kinds.len() {
+        node.checks.confirm_indexes();
+    }
     Ok(())
 }

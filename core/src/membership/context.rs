@@ -63,6 +63,8 @@ pub(super) enum Task {
     /// A motion or its verdict may be due.
     Motion,
     Linger,
+    /// The end of the warm-up.
+    WarmUp,
 }
 
 #[derive(Debug)]

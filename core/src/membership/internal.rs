@@ -3,6 +3,8 @@
 //! The public enums are exhaustive and cannot grow, so new variants are added here. This module is not a stable API.
 //! The rules write to `Context::out`, which holds only the public enums; a step of `handle_internal` emits the others.
 
+use gristmill_messages::MemberId;
+
 use super::protocol::event::Event;
 use super::protocol::message::{Effect, Input};
 use super::witness::{Operation, OperationOutcome};
@@ -16,6 +18,8 @@ pub type MembershipOut = Outbox<InternalEffect, InternalEvent>;
 pub enum InternalInput {
     /// An input of the public API.
     Public(Input),
+    /// A member that may still be up has begun its shutdown or its drain.
+    PeerDeparts(MemberId),
     /// The outcome of [`InternalEffect::StartOperation`].
     OperationCompleted(OperationOutcome),
 }

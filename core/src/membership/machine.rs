@@ -6,6 +6,7 @@ mod merges;
 mod receive;
 mod tasks;
 mod updates;
+mod warm_up;
 mod witnessed;
 
 use alloc::vec::Vec;
@@ -36,6 +37,7 @@ use crate::outbox::Outbox;
 use crate::time::Timestamp;
 use crate::topology::{Topology, TopologyUpdated};
 use anti_entropy::AntiEntropy;
+use warm_up::WarmUp;
 use witnessed::Witnessed;
 
 /// The membership state machine of one node. See the [module](crate::membership).
@@ -50,6 +52,7 @@ pub struct Membership {
     anti_entropy: AntiEntropy,
     isolation: Isolation,
     tombstones: Tombstones,
+    warm_up: WarmUp,
     /// Set if this node uses the witness.
     witnessed: Option<Witnessed>,
     /// The active or quarantined members may have changed since the last [`Event::TopologyChanged`].
@@ -81,6 +84,7 @@ impl Membership {
             anti_entropy: AntiEntropy::default(),
             isolation: Isolation::default(),
             tombstones: Tombstones::default(),
+            warm_up: WarmUp::default(),
             changed: false,
             has_merged: false,
         }
@@ -114,10 +118,12 @@ impl Membership {
 
         match input {
             InternalInput::Public(input) => self.input(input),
+            InternalInput::PeerDeparts(member) => self.peer_departs(member),
             InternalInput::OperationCompleted(_) if self.cx.phase == Phase::Stopped => return,
             InternalInput::OperationCompleted(outcome) => self.apply_outcome(outcome),
         }
         self.let_witness_take_charge();
+        self.announce_due_kinds();
 
         self.request_operation(out);
         self.flush(out);

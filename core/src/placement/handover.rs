@@ -6,7 +6,7 @@
 //! # Rules
 //! 1. A new member *serves*, that is, activates grains, once every other member has confirmed its current topology.
 //!    From then on the others know it and activate none of its identities. If no member serves yet, the oldest starts,
-//!    and its clock assigns the first epochs.
+//!    and its clock assigns the first epochs. A member that gains kinds, as after its warm-up, is new again.
 //! 2. The identities of a leaving member activate elsewhere once it has confirmed the topology in which it is leaving.
 //!    After that it activates nothing.
 //! 3. A confirmation lists the sender's running grains that now belong to the receiver. The receiver activates none of
@@ -157,6 +157,10 @@ impl Handover {
 
     pub(super) fn topology_changed(&mut self, now: Timestamp, rendezvous: &Arc<Rendezvous>) {
         let topology = rendezvous.topology();
+        let own_records = self.rendezvous.topology().member(self.me).zip(topology.member(self.me));
+        if own_records.is_some_and(|(before, after)| !after.kinds.is_subset(&before.kinds)) {
+            self.serves = false;
+        }
         self.changed_at = now;
         self.listing_version.0 += 1;
         self.ask_at = Some(now);

@@ -18,6 +18,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
+use crate::call::reserved::{WITNESS_KIND, is_marker};
 use crate::node::peers::ContactError;
 use crate::node::{Block, MemberInfo, MemberListMessage, Node, NotJoined, PeerRequest, refuse_unknown};
 use crate::runtime::environment::random;
@@ -60,8 +61,14 @@ impl Actor for MemberListActor {
         node: Arc<Node>,
     ) -> Result<MemberListState, ActorProcessingErr> {
         let config = Config { downing: node.config.downing, ..node.config.timing.membership.clone() };
+        let mut membership = Membership::new(config, node.me.clone(), random());
+        if !node.config.warm_up.is_zero() {
+            let with_grains =
+                node.me.kinds.iter().filter(|kind| !is_marker(kind.as_str()) && kind.as_str() != WITNESS_KIND);
+            membership.warm_up(node.config.warm_up, with_grains.cloned().collect());
+        }
         Ok(MemberListState {
-            membership: Membership::new(config, node.me.clone(), random()),
+            membership,
             out: Outbox::new(),
             joins: FnvHashMap::default(),
             pending_joins: HashSet::default(),
@@ -106,6 +113,7 @@ impl Actor for MemberListActor {
             MemberListMessage::Panicked(panic) => return Err(panic.into()),
             MemberListMessage::FromPeer(request) => state.receive(&myself, request),
             MemberListMessage::Disconnected(peer) => state.reconnect(&myself, peer),
+            MemberListMessage::PeerDeparts(peer) => state.step(&myself, InternalInput::PeerDeparts(peer)),
             MemberListMessage::Explain(member, reply) => {
                 drop(reply.send(state.membership.explain(member).cloned()));
             }

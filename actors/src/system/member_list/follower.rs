@@ -100,6 +100,7 @@ impl Actor for FollowerActor {
             MemberListMessage::Leave
             | MemberListMessage::Revisit(_)
             | MemberListMessage::Busy
+            | MemberListMessage::PeerDeparts(_)
             | MemberListMessage::Membership(_)
             | MemberListMessage::Witness(_)
             | MemberListMessage::Panicked(_)

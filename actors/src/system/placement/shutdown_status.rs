@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::protocol::{DrainRequest, DrainResponse};
 use crate::call::reserved::BULK_HANDOVER;
-use crate::node::{Node, PeerRequest};
+use crate::node::{MemberListMessage, Node, PeerRequest};
 
 /// Returns `None` if the member does not respond in time.
 pub(crate) async fn ask_shutdown_status(node: &Node, member: &Member, deadline: Instant) -> Option<ShutdownStatus> {
@@ -28,6 +28,9 @@ pub(crate) async fn ask_shutdown_status(node: &Node, member: &Member, deadline: 
 }
 
 pub(super) fn answer_shutdown_status(node: &Node, query: PeerRequest) {
+    if let Some(parts) = node.parts().filter(|_| node.is_warming_up()) {
+        parts.member_list.send(MemberListMessage::PeerDeparts(query.from));
+    }
     let departure = node.departure.state();
     let status = node.wind_down.rounds().status(&departure);
     let is_shutting_down = status != ShutdownStatus::Staying;

@@ -38,7 +38,8 @@ pub(super) async fn compare(
 ) -> Option<BackendComparison> {
     let me = node.me.id;
     let members = topology.members();
-    let own = &members.iter().find(|member| member.id == me)?.kinds;
+    // During a warm-up, the topology lacks some of them.
+    let own = topology.member(me).map(|_| &node.me.kinds)?;
     let shares_kinds = |other: &&Member| {
         let mut shared = own.intersection(&other.kinds).map(KindName::as_str);
         other.id < me && other.kinds.contains(SWEEPER_KIND) && shared.any(|kind| !is_reserved_kind(kind))

@@ -29,7 +29,7 @@ use crate::telemetry::losses::MessageLoss;
 /// How long an activation waits for each part. A member that does not respond must not stop the topic.
 pub(super) const PART_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long after the start of a member topics may still be moving to it.
+/// How long after the start and the warm-up of a member topics may still be moving to it.
 const JOIN_PERIOD: Duration = Duration::from_secs(15);
 
 /// How long a state waits for the next activation.
@@ -70,7 +70,7 @@ pub(super) fn leave(context: &GrainContext, state: &impl Message, undelivered: u
 pub(super) async fn take<S: Message + Default>(context: &GrainContext, holder_timeout: Duration) -> Option<S> {
     let node = context.cluster().original_node();
     let topology = context.cluster().topology();
-    let has_just_joined = node.clock.now().since_origin() < JOIN_PERIOD;
+    let has_just_joined = node.clock.now().since_origin() < JOIN_PERIOD.saturating_add(node.config.warm_up);
     let ask = |member| {
         let is_likely = has_just_joined || topology.leaving().contains(member);
         let limit = if is_likely { holder_timeout } else { PART_TIMEOUT };

@@ -25,4 +25,5 @@ mod timeouts;
 mod timers;
 mod topics;
 mod unsaved;
+mod warm_up;
 mod write_behind;

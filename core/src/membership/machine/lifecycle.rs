@@ -93,6 +93,7 @@ impl Membership {
 
         self.cx.timers.schedule(Task::Gossip, self.cx.now);
         self.cx.timers.schedule(Task::Probe, self.cx.now + self.cx.config.probe_interval);
+        self.begin_warm_up();
         self.cx.out.event(Event::Joined);
     }
 
@@ -203,7 +204,7 @@ impl Membership {
     }
 
     /// Sends this node's new stage directly to every member, because gossip would take several rounds.
-    fn announce_stage(&mut self) {
+    pub(super) fn announce_stage(&mut self) {
         let members: Vec<_> = self.cx.table.live().map(|record| record.id()).collect();
         for to in members {
             let me = Arc::clone(self.cx.table.me());
@@ -218,7 +219,7 @@ impl Membership {
         self.emit_status_change(me.id(), Some(me.status()));
     }
 
-    fn set_own_record(&mut self, me: Record) {
+    pub(super) fn set_own_record(&mut self, me: Record) {
         self.changed = true;
         self.cx.broadcasts.add(me.id(), UpdateKind::Ordinary);
         self.cx.table.set_own_record(me);

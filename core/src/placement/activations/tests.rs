@@ -492,6 +492,21 @@ fn discarded_grain_is_stopped_at_its_first_deadline() {
 }
 
 #[test]
+fn member_that_gains_a_kind_needs_new_confirmations() {
+    let mut node = DirectoryNode::new();
+    let grain = owned_by(1, [1, 2]);
+    let members = vec![Member { kinds: Arc::default(), ..member(1) }, member(2)];
+    let topology = Topology::new(TopologyVersion::new(1), members, vec![]);
+    node.does(Input::TopologyChanged(Arc::new(Rendezvous::new(Arc::new(topology)))));
+    node.confirmed(2, &[]);
+    assert!(node.activations.serves());
+
+    node.topology(2, [1, 2]);
+    assert_eq!(node.asked(1, &grain), [], "the other member may still run it");
+    assert_eq!(node.confirmed(2, &[]), [spawn(1, &grain)]);
+}
+
+#[test]
 fn restarted_handover_needs_new_confirmations() {
     let mut node = DirectoryNode::new();
     let grain = owned_by(1, [1, 2]);

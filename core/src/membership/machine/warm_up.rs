@@ -1,0 +1,72 @@
+//! The warm-up of a new member: it is up, but its record lacks the kinds that other members host.
+//!
+//! It owns no grain of those kinds, so its crash loses none. It announces a kind as soon as no other host of it stays,
+//! and all of them when the time has passed. Members of every version adopt the kinds of a higher incarnation.
+
+use alloc::collections::BTreeSet;
+use alloc::sync::Arc;
+use core::time::Duration;
+
+use gristmill_messages::MemberId;
+
+use super::Membership;
+use crate::member::{KindName, MemberStatus};
+use crate::membership::context::{Phase, Task};
+use crate::membership::table::record::Record;
+
+#[derive(Debug, Default)]
+pub(super) struct WarmUp {
+    duration: Duration,
+    /// The warm-up is over when this is empty.
+    withheld: BTreeSet<KindName>,
+    /// The members that are still up, but have begun their departure.
+    departing: BTreeSet<MemberId>,
+}
+
+impl Membership {
+    /// Makes an idle node withhold these of its kinds for this long after it has joined.
+    #[doc(hidden)]
+    pub fn warm_up(&mut self, duration: Duration, withheld: BTreeSet<KindName>) {
+        debug_assert_eq!(self.cx.phase, Phase::Idle);
+        let mut member = self.me().member().clone();
+        Arc::make_mut(&mut member.kinds).retain(|kind| !withheld.contains(kind));
+        self.cx.table.set_own_record(Record::new(member, self.me().incarnation(), self.me().stage()));
+        self.warm_up = WarmUp { duration, withheld, departing: BTreeSet::new() };
+    }
+
+    pub(super) fn begin_warm_up(&mut self) {
+        if !self.warm_up.withheld.is_empty() {
+            self.cx.timers.schedule(Task::WarmUp, self.cx.now + self.warm_up.duration);
+        }
+    }
+
+    pub(super) fn peer_departs(&mut self, member: MemberId) {
+        if !self.warm_up.withheld.is_empty() && self.cx.table.get_live(member).is_some() {
+            self.warm_up.departing.insert(member);
+        }
+    }
+
+    pub(super) fn announce_due_kinds(&mut self) {
+        let WarmUp { withheld, departing, .. } = &mut self.warm_up;
+        if withheld.is_empty() || self.cx.phase != Phase::Up || self.cx.may_be_forgotten {
+            return;
+        }
+        let others = || self.cx.table.live().filter(|record| record.is_active());
+        // As in a join, callers would wait for a handover that a stalled member cannot confirm.
+        let is_over = self.cx.timers.deadline(Task::WarmUp).is_none()
+            && others().all(|record| record.status() != MemberStatus::Suspect);
+        let has_host =
+            |kind: &KindName| others().any(|it| it.member().kinds.contains(kind) && !departing.contains(&it.id()));
+        let due: BTreeSet<_> = withheld.extract_if(.., |kind| is_over || !has_host(kind)).collect();
+        if due.is_empty() {
+            return;
+        }
+
+        let mut member = self.me().member().clone();
+        Arc::make_mut(&mut member.kinds).extend(due);
+        self.set_own_record(Record::new(member, self.me().incarnation().next(), self.me().stage()));
+        self.announce_stage();
+        // The others are about to send it calls.
+        self.cx.timers.cancel(Task::Topology);
+    }
+}
