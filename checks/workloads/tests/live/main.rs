@@ -24,6 +24,7 @@ mod supervision;
 mod timeouts;
 mod timers;
 mod topics;
+mod uneven_load;
 mod unsaved;
 mod warm_up;
 mod write_behind;
