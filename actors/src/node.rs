@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use arc_swap::ArcSwapOption;
+use gristmill_core::departure::Next;
 use gristmill_core::placement::deactivation::Cause;
 use gristmill_core::placement::moves::{MARKER, SealedParcel};
 use gristmill_core::placement::{Location, Unresolved};
@@ -321,6 +322,7 @@ impl Node {
 
     /// Redirects the holders of this instance to the next one. Called once per instance.
     pub(crate) fn succeeded_by(&self, next: &Arc<Self>) {
+        next.view.inherit_hosts(&self.view);
         if self.successor.set(Arc::clone(next)).is_err() {
             logging::error!("a node instance was given two successors");
         }
@@ -359,6 +361,12 @@ impl Node {
             return Some(self.me.clone());
         }
         self.view.load().owner(identity).cloned()
+    }
+
+    /// Whether a message waits if its kind has no host. A node that exits does not wait, because the whole cluster may
+    /// be shutting down.
+    pub(crate) fn expects_host(&self, kind: &str) -> bool {
+        self.departure.state().next() != Some(Next::Exit) && self.view.has_recent_host(kind)
     }
 
     /// Returns a new id for a request to a state machine. It is unique on this node.

@@ -49,7 +49,7 @@ pub struct Location {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Unresolved {
-    /// No member hosts the kind. Never retried.
+    /// No member hosts the kind. Retried only if one has recently done so.
     #[error("no member hosts this kind")]
     UnknownKind,
     /// The contacted member has a different topology, in which it is not the owner. Retried.

@@ -5,6 +5,7 @@
 //! - A message that did not run is retried until the deadline, with exponential backoff and jitter. A message that may
 //!   have run is retried only if the request is idempotent. A grain's error is a reply and never gets here, except
 //!   `UNAVAILABLE`, which arrives as [`TryAgain`](NotDeliveredReason::TryAgain).
+//! - A kind without a host fails at once, unless the driver expects one.
 //! - Once an attempt may have run, the request is never reported as not delivered.
 //! - A backoff never reaches the deadline. A request with no time for another attempt fails immediately.
 //! - Retries caused by overload are limited to a small share of a node's requests; see [`RetryBudget`].
@@ -173,6 +174,7 @@ pub struct Request {
     earlier_attempts: u32,
     /// A stale location was already invalidated once, so the next retry backs off.
     refreshed: bool,
+    expects_host: bool,
     /// The detail of the first attempt that may have run.
     maybe_ran: Option<String>,
 }
@@ -181,7 +183,16 @@ impl Request {
     /// Creates a request whose first attempt is in flight.
     #[must_use]
     pub const fn new(deadline: Timestamp, policy: RetryPolicy, idempotent: bool) -> Self {
-        Self { deadline, policy, idempotent, attempts: 1, earlier_attempts: 0, refreshed: false, maybe_ran: None }
+        Self {
+            deadline,
+            policy,
+            idempotent,
+            attempts: 1,
+            earlier_attempts: 0,
+            refreshed: false,
+            expects_host: false,
+            maybe_ran: None,
+        }
     }
 
     /// The number of attempts so far, including the one in flight.
@@ -203,6 +214,12 @@ impl Request {
         self.earlier_attempts = self.attempts - 1;
     }
 
+    /// Sets whether [`Unresolved::UnknownKind`] is retried.
+    #[doc(hidden)]
+    pub const fn expect_host(&mut self, expects_host: bool) {
+        self.expects_host = expects_host;
+    }
+
     /// Decides what to do after a failed attempt. `random` supplies 64 uniform bits for the jitter. `may_add_load` is
     /// consulted before retrying an attempt that was rejected because of overload.
     #[must_use]
@@ -217,6 +234,9 @@ impl Request {
         let next = match &failure {
             Failure::DeadlinePassed { sent } => return self.deadline_passed(*sent),
             Failure::NotDelivered(reason, _) => reason.next(),
+            Failure::Unresolved(Unresolved::UnknownKind) if self.expects_host && !remaining.is_zero() => {
+                RetryStrategy::Refresh
+            }
             Failure::Unresolved(reason) => reason.next(),
             Failure::UnknownOutcome(_) if self.idempotent => RetryStrategy::BackOff,
             Failure::UnknownOutcome(_) => RetryStrategy::GiveUp,

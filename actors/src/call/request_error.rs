@@ -23,6 +23,8 @@ pub enum RequestError {
         attempts: u32,
     },
     /// The grain did not run because no member hosts its kind. Retry once such a member has joined.
+    ///
+    /// If the kind has had a host in the last minute, the call first waits for the next one within its deadline.
     #[error("no member hosts the kind \"{kind}\"")]
     UnknownKind {
         /// The kind.

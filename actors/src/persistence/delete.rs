@@ -24,6 +24,8 @@ impl GrainRef {
     /// A member can also delete a grain whose `on_activate` fails, or whose kind no member hosts; a client without a
     /// storage backend cannot. A [hosted actor](crate::Kind::actor) rejects the deletion.
     ///
+    /// The deletion fails while the last host of the kind is leaving, and for a minute more if the grain has jobs.
+    ///
     /// # Errors
     /// See [`RequestError`]. It is safe to retry.
     pub async fn delete(&self) -> Result<(), RequestError> {
@@ -40,7 +42,9 @@ impl GrainRef {
                 };
             let Some(storage) = self.cluster().storage() else { return Err(error) };
             match &error {
-                RequestError::UnknownKind { .. } => self.delete_from(storage).await,
+                RequestError::UnknownKind { .. } if self.needs_no_host(&storage).await => {
+                    self.delete_from(storage).await
+                }
                 RequestError::NotDelivered {
                     reason: Undelivered::Unresolved(Unresolved::ActivationFailed(_)), ..
                 } => {
@@ -59,6 +63,13 @@ impl GrainRef {
                 _ => Err(error),
             }
         })
+    }
+
+    /// The grain may still run on a host that is leaving, and only the next host can tell which jobs are complete.
+    async fn needs_no_host(&self, storage: &Store) -> bool {
+        let view = &self.cluster().current_node().view;
+        let kind = &self.identity().kind;
+        !view.has_recent_host(kind) || self.has_no_jobs(storage).await && !view.has_running_host(kind)
     }
 
     async fn has_no_jobs(&self, storage: &Store) -> bool {

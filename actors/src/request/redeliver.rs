@@ -73,6 +73,7 @@ impl Redelivery {
                     continue;
                 }
             };
+            attempts.expect_host(self.expects_host());
             match attempts.handle(node.clock.now(), failure, random(), || true) {
                 Effect::Retry { after, .. } => {
                     drop(timeout(after, view.changed()).await);
@@ -83,6 +84,10 @@ impl Redelivery {
                 }
             }
         }
+    }
+
+    fn expects_host(&self) -> bool {
+        self.grain.cluster.current_node().expects_host(&self.grain.identity.kind)
     }
 
     /// Takes new messages from the backlog. Returns the number that were dropped because it was full.
@@ -152,8 +157,11 @@ impl Redelivery {
     fn give_up_after_retries(&mut self, failure: Failure, attempts: u32) {
         let request_timeout = self.node.config.request_timeout;
         // Keep retrying newer messages, unless the failure is permanent.
-        let is_transient =
-            !matches!(failure, Failure::Unresolved(Unresolved::UnknownKind | Unresolved::ActivationFailed(_)));
+        let is_transient = match failure {
+            Failure::Unresolved(Unresolved::UnknownKind) => self.expects_host(),
+            Failure::Unresolved(Unresolved::ActivationFailed(_)) => false,
+            _ => true,
+        };
         let waited = if is_transient { request_timeout / 2 } else { Duration::ZERO };
         let error = self.grain.error(failure, request_timeout, attempts);
         self.give_up(waited, &error);

@@ -17,6 +17,8 @@ use crate::call::{ErrorCode, Reply, Reserved, Running};
 use crate::node::{Dequeued, Dispatched, Node, Pid, PlacementMessage, Retries, TimedOutCall};
 use crate::runtime::environment::random;
 
+const NO_HOST: Failure = Failure::Unresolved(Unresolved::UnknownKind);
+
 /// The state of an attempt.
 pub(super) enum Attempt {
     Queued(Ticket),
@@ -34,7 +36,7 @@ impl Attempts<'_> {
             NotDispatched::Failed(AttemptError::Retryable(failure)) if is_call && is_full_mailbox(&failure) => {
                 return Attempt::Failed(failure.into());
             }
-            _ if self.is_kind_closed(node) => return Attempt::Failed(no_host()),
+            _ if self.is_kind_closed(node) => return Attempt::Failed(NO_HOST.into()),
             // The queue repeats a failed attempt, and keeps later messages behind it.
             NotDispatched::Failed(AttemptError::Retryable(_)) | NotDispatched::Blocked => QueueReason::Blocked,
             NotDispatched::NotCached if self.is_keyed() && with_owner(node, self.grain, |_| ()).is_some() => {
@@ -95,7 +97,7 @@ impl Attempts<'_> {
                         drop(timeout(after, view.changed()).await);
                     }
                     if self.is_kind_closed(self.grain.cluster.current_node()) {
-                        Attempt::Failed(no_host())
+                        Attempt::Failed(NO_HOST.into())
                     } else {
                         Attempt::Queued(self.enqueue(QueueReason::Retry(retries.clone()), begun))
                     }
@@ -139,6 +141,12 @@ impl Attempts<'_> {
         let node = self.grain.cluster.current_node();
         let Retries { request, clock, topology, retried } = retries;
         let failure = match self.reclassify(error) {
+            // The timer of the last backoff may fire after the deadline.
+            AttemptError::Retryable(Failure::DeadlinePassed { sent: false })
+                if retried.as_deref() == Some(&NO_HOST) && node.owner(&self.grain.identity).is_none() =>
+            {
+                NO_HOST
+            }
             AttemptError::Retryable(failure) => failure,
             AttemptError::Final(error) => return Err(self.final_error(error, request)),
         };
@@ -148,6 +156,7 @@ impl Attempts<'_> {
         }
         if matches!(failure, Failure::Unresolved(_)) {
             node.telemetry.metrics.unresolved.add_one();
+            request.expect_host(failure == NO_HOST && node.expects_host(&self.grain.identity.kind));
             if let Some(tried) = self.tried.take() {
                 node.pids.remove(self.grain.hash, tried);
             }
@@ -244,10 +253,6 @@ impl Attempts<'_> {
 pub(super) async fn shed() -> Result<Reply, RequestError> {
     tokio::task::yield_now().await;
     Err(RequestError::Overloaded)
-}
-
-fn no_host() -> AttemptError {
-    Failure::Unresolved(Unresolved::UnknownKind).into()
 }
 
 impl GrainRef {

@@ -1,16 +1,22 @@
 //! The topology as this node knows it. Only the member list writes it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
 use gristmill_core::placement::Rendezvous;
-use gristmill_core::{Member, Timestamp};
+use gristmill_core::{KindName, Member, Timestamp};
 use gristmill_messages::MemberId;
 use gristmill_transport::watch;
+use tokio::time::Instant;
 
 use crate::runtime::clock::wall_clock;
+use crate::runtime::sync::lock;
+
+/// How long a kind that has lost its last host is expected to get another. An estimate of a slow restart.
+const HOST_RESTART_TIME: Duration = Duration::from_secs(60);
 
 pub(crate) struct View {
     /// Replaced atomically, so that all components agree on the owners.
@@ -18,6 +24,8 @@ pub(crate) struct View {
     applied: watch::Sender<()>,
     blocks: ArcSwap<BTreeMap<MemberId, Block>>,
     last_departure: AtomicU64,
+    /// When each kind last lost a host. The next topology removes the entries that have expired.
+    lost_hosts: Mutex<BTreeMap<KindName, Instant>>,
 }
 
 /// The reason and expiry of a block, as reported to the blocked member.
@@ -34,6 +42,7 @@ impl View {
             applied: watch::Sender::default(),
             blocks: ArcSwap::default(),
             last_departure: AtomicU64::new(wall_clock()),
+            lost_hosts: Mutex::default(),
         }
     }
 
@@ -55,10 +64,38 @@ impl View {
         if current.members().is_empty() || current.members().iter().chain(current.leaving()).any(has_gone) {
             self.last_departure.store(wall_clock(), Ordering::Relaxed);
         }
+
+        let mut lost_hosts = lock(&self.lost_hosts);
+        lost_hosts.retain(|_, at| at.elapsed() < HOST_RESTART_TIME);
+        for member in current.members().iter().chain(current.leaving()).filter(|member| has_gone(member)) {
+            lost_hosts.extend(member.kinds.iter().map(|kind| (kind.clone(), Instant::now())));
+        }
         self.current.swap(next)
     }
 
-    /// Signals when placement has applied a new view, and when the next node instance has started.
+    /// Whether grains of this kind may be running, if only on a member that is leaving.
+    pub(crate) fn has_running_host(&self, kind: &str) -> bool {
+        let view = self.load();
+        view.topology().members().iter().chain(view.topology().leaving()).any(|member| member.kinds.contains(kind))
+    }
+
+    /// Whether the kind has a host, or has had one that may be restarting.
+    pub(crate) fn has_recent_host(&self, kind: &str) -> bool {
+        self.has_running_host(kind)
+            || lock(&self.lost_hosts).get(kind).is_some_and(|at| at.elapsed() < HOST_RESTART_TIME)
+    }
+
+    /// Takes over what the previous instance of this node knows about recent hosts.
+    pub(in crate::node) fn inherit_hosts(&self, previous: &Self) {
+        let mut inherited = lock(&previous.lost_hosts).clone();
+        for member in previous.load().topology().members() {
+            inherited.extend(member.kinds.iter().map(|kind| (kind.clone(), Instant::now())));
+        }
+        lock(&self.lost_hosts).append(&mut inherited);
+    }
+
+    /// Signals when placement has applied a new view, when a shutdown begins, and when the next node instance has
+    /// started.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.applied.subscribe()
     }

@@ -9,7 +9,7 @@ use smol_str::SmolStr;
 use tokio::time::Instant;
 
 use crate::call::atomic::{AtomicCall, Probe, ProbeReply, Receiver};
-use crate::call::request_error::RequestError;
+use crate::call::request_error::{RequestError, Undelivered};
 use crate::call::{Reply, Reserved};
 use crate::node::Pid;
 use crate::node::context::ClusterContext;
@@ -33,6 +33,12 @@ impl Hop {
     pub(crate) async fn locate(&self) -> Result<(), RequestError> {
         use Unresolved::{ActivationFailed, UnknownKind};
         match self.0.look_up(Expect::Nothing).await {
+            // The caller repeats the attempt, so that no grain is held while it waits for a host.
+            Err(AttemptError::Retryable(Failure::Unresolved(UnknownKind)))
+                if self.0.cluster.current_node().expects_host(&self.0.identity.kind) =>
+            {
+                Err(RequestError::NotDelivered { reason: Undelivered::Unresolved(UnknownKind), attempts: 1 })
+            }
             // The call decides whether these are final.
             Ok(_) | Err(AttemptError::Retryable(Failure::Unresolved(ActivationFailed(_) | UnknownKind))) => Ok(()),
             Err(AttemptError::Retryable(failure)) => Err(self.0.error(failure, Duration::ZERO, 1)),
