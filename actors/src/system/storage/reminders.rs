@@ -228,7 +228,9 @@ async fn deliver(
     let node = Arc::clone(cluster.current_node());
     let admitted = admit(&node, &storage, &grain, &reminder);
     // Without a permit, the reminder is left to its next lease.
-    let Some(mut permit) = lease.await_permit(LEASE_DURATION / 2, admitted).await else { return };
+    let Some(mut permit) = lease.await_permit(LEASE_DURATION / 2, admitted).await else {
+        return release_if_stopping(&node, &storage, &grain, reminder).await;
+    };
     permit.suspend();
     let next = next_occurrence(&reminder);
     if let Err(error) = call_grain(cluster, &grain, &reminder).await {
@@ -240,6 +242,9 @@ async fn deliver(
             node.telemetry.unhandled(ErrorSource::Reminder, &grain, &reminder.method, &error);
         } else {
             warn_throttled!(node, %grain, method = reminder.method, %error, "a reminder failed and will be retried");
+            if !error.may_have_run() {
+                release_if_stopping(&node, &storage, &grain, reminder).await;
+            }
         }
         return;
     }
@@ -257,6 +262,15 @@ async fn deliver(
         Ok(Ok(()) | Err(StorageError::StaleWriter)) => {}
         Ok(Err(error)) => warn_throttled!(node, %grain, method = reminder.method, %error, "a reminder will fire twice"),
         Err(late) => warn_throttled!(node, %grain, method = reminder.method, %late, "a reminder will fire twice"),
+    }
+}
+
+/// Lets another member lease a reminder that has not fired, without waiting for this lease to expire.
+async fn release_if_stopping(node: &Node, storage: &Store, grain: &ClusterIdentity, reminder: Reminder) {
+    if node.departure.state().cause().is_some() {
+        let released = Reminder { version: version(), ..reminder.clone() };
+        // After an error, the lease expires.
+        drop(storage.replace_reminder(grain, &reminder.method, Some(reminder.version), Some(released)).await);
     }
 }
 

@@ -1,6 +1,7 @@
 //! A planned end gives each `on_deactivate` its time, and counts those that do not succeed.
 
 mod crowds;
+mod due_work;
 mod failures;
 mod grains;
 mod last_host;

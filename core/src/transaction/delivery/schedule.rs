@@ -25,9 +25,10 @@ use crate::transaction::changes::{Entry, Row};
 use crate::transaction::interface::Environment;
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::stored::commit::{RowChange, Rows};
-use crate::transaction::stored::format::{DueCall, Sequence, StoredCall};
+use crate::transaction::stored::format::{DueCall, JOB, Sequence, StoredCall};
 use crate::transaction::stored::keys::{self, Table};
 use crate::wall_time;
+use crate::work::poison;
 
 /// The size of the first page of a listing. It doubles with each round.
 const FIRST_PAGE: usize = 32;
@@ -90,6 +91,12 @@ struct ListedRange {
     /// The part that has not been read.
     rest: Range<Bytes>,
     found: BTreeSet<Position>,
+}
+
+/// Whether this activation is to run a call that it has just stored. A wake-up of jobs that is due at once is for the
+/// next one, and is only repeated if its commit was so slow that the sweeper may miss it.
+pub(crate) fn needs_timer(call: &StoredCall, now: u64) -> bool {
+    call.running_on.is_empty() && (call.method != JOB || poison::is_overdue(call.due, now))
 }
 
 /// The delay after which a grain checks for a call that it has just stored; `None` if the sweeper will find it in time.

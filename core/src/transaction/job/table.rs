@@ -295,6 +295,9 @@ impl Jobs {
                 for job in ended.cloned().collect::<Vec<_>>() {
                     self.change(&job, turn, |progress| progress.runner = None);
                 }
+                if !turn.may_run && running.is_empty() && !self.is_empty() {
+                    self.schedule_wake_up(None, turn);
+                }
             }
             None => {}
         }
@@ -344,7 +347,9 @@ impl Jobs {
     pub(super) fn schedule_wake_up<S>(&mut self, later: Option<u64>, turn: &mut JobTurn<'_, S>) {
         self.is_watched = later.is_none() && !self.is_empty();
         self.standby_until = 0;
-        turn.transaction.calls.push(self.wake_up(turn.grain, later, turn.now));
+        // A member that is stopping runs no job, so the next owner has to find the wake-up due.
+        let due = later.or_else(|| (!turn.may_run).then_some(turn.now));
+        turn.transaction.calls.push(self.wake_up(turn.grain, due, turn.now));
     }
 
     /// Puts the wake-up that this turn has scheduled on standby. The sweeper keeps finding it, so it reactivates the

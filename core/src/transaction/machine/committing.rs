@@ -193,7 +193,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     /// Sets the timer if these changes have scheduled a call that is due too soon for the sweeper.
     fn set_timer(&mut self, changes: &Changes, now: u64, out: &mut Out<C, S, E>) {
         let scheduled = changes.schedule.values().filter_map(|change| change.new.as_ref());
-        if let Some(first) = scheduled.filter(|call| call.running_on.is_empty()).map(|call| call.next).min()
+        if let Some(first) = scheduled.filter(|call| schedule::needs_timer(call, now)).map(|call| call.next).min()
             && let Some(delay) = schedule::timer_for(first, now)
             && self.calls.get_or_insert_default().schedule.set_timer()
         {

@@ -51,6 +51,8 @@ pub(crate) struct JobHost {
     /// The jobs that the last turn has left. `None` once the supervisor has ended, since this host may outlive it.
     latest: Mutex<Option<Jobs>>,
     is_supervised: AtomicBool,
+    /// False if the activation has begun on a stopping member, whose wake-ups are never late.
+    has_served: bool,
     pub(super) early_wake_up: Mutex<EarlyWakeUp>,
 }
 
@@ -75,6 +77,7 @@ impl JobHost {
     pub(crate) fn new(activation: Arc<Activation>, settings: Arc<KindSettings>) -> Arc<Self> {
         let me = Runner::new(activation.context.cluster.original_node().me.id, activation.context.activation.get());
         let runners = Mutex::new(Runners::new(me, wall_clock()));
+        let has_served = !activation.context.cluster.original_node().departure.has_stopped_serving();
         Arc::new(Self {
             activation,
             me,
@@ -84,6 +87,7 @@ impl JobHost {
             deleting_job: Mutex::default(),
             latest: Mutex::new(Some(Jobs::default())),
             is_supervised: AtomicBool::new(false),
+            has_served,
             early_wake_up: Mutex::new(EarlyWakeUp::Possible),
         })
     }
@@ -143,6 +147,21 @@ impl JobHost {
         }
     }
 
+    /// Whether the grain leaves this member with a job that may have to continue before its wake-up.
+    fn moves_with_due_job(&self) -> bool {
+        let Activation { context, driver, .. } = &*self.activation;
+        let node = context.cluster.original_node();
+        let stays = self.may_run() && node.owner(context.identity()).is_some_and(|owner| owner.id == node.me.id);
+        if stays || !self.has_served || driver.pipeline.is_broken() {
+            return false;
+        }
+        let Some(jobs) = lock(&self.latest).clone() else { return false };
+        let runners = lock(&self.runners);
+        let runs = lock(&self.runs);
+        // Any revision will do, because a change of the state makes the jobs busy.
+        jobs.is_busy() || !runners.are_all_waiting(&jobs, |job| runs.get(job)?.waits_until(0), wall_clock())
+    }
+
     fn jobs_of(snapshot: &Snapshot) -> Option<&Jobs> {
         Current::of(Some(snapshot)).ok()?.jobs.as_deref()
     }
@@ -178,7 +197,7 @@ impl Supervisor {
             () = host.activation.driver.readers.ended() => {}
             () = self.supervise() => {}
         }
-        self.hand_over().await;
+        self.hand_over(host.moves_with_due_job()).await;
         tokio::select! {
             biased;
             () = host.end_of(Activity::Steps) => {}
@@ -226,7 +245,7 @@ impl Supervisor {
         }
     }
 
-    async fn hand_over(&mut self) {
+    async fn hand_over(&mut self, has_due_job: bool) {
         let host = &self.host;
         host.keep_positions();
         for run in lock(&host.runs).values() {
@@ -237,7 +256,7 @@ impl Supervisor {
         }
         // Otherwise a heartbeat would activate a grain that was deactivated because it is idle.
         let has_claims = lock(&host.latest).as_ref().is_some_and(|jobs| jobs.claimed_by(host.me).next().is_some());
-        let needs_heartbeats = has_claims || lock(&host.runs).values().any(|run| run.is_busy());
+        let needs_heartbeats = has_due_job || has_claims || lock(&host.runs).values().any(|run| run.is_busy());
         if host.activation.driver.pipeline.is_broken() {
             // The heartbeat activates the grain again, whose next commit may fail too.
             sleep(HEARTBEAT_INTERVAL).await;

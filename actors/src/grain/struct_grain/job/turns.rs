@@ -132,10 +132,15 @@ impl JobHost {
         Ok(())
     }
 
-    /// Does the part of a wake-up that needs no commit, if it is on standby. Returns `false` if it has to run.
+    /// Does the part of a wake-up that needs no commit, if it is on standby or this member is stopping. Returns `false`
+    /// if it has to run.
     pub(super) fn try_wake_up_in_memory(&self) -> bool {
         let snapshot = self.activation.driver.pipeline.latest_snapshot();
         let Ok(Current { jobs: Some(jobs), .. }) = Current::of(snapshot.as_ref()) else { return false };
+        if !self.may_run() && !jobs.has_other_runner(self.me) {
+            // It stays due for the next owner.
+            return true;
+        }
         if !jobs.is_on_standby(wall_clock()) || !self.may_stand_by(jobs) {
             return false;
         }
