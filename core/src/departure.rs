@@ -36,7 +36,7 @@ use crate::time::Timestamp;
 /// The grace period after a link has broken. The grains still work, so they get time to finish.
 const BROKEN_LINK_GRACE: Duration = Duration::from_secs(30);
 
-/// How long a member waits for the reports of the deliveries that it has aborted.
+/// How long a member waits for the reports of the steps or deliveries that it has aborted.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Why a node instance ends.
@@ -458,7 +458,9 @@ impl Departure {
             // The directory completes this stage when it abandons the grains, unless it is stuck.
             Stage::Draining => deadlines.abandon.max(now) + STOP_TIMEOUT,
             Stage::Forwarding | Stage::MovingTopics => now + deadlines.forwarding,
-            Stage::HandingOverJobs | Stage::Delivering => deadlines.end,
+            // A grain that was cut off at the end has only now reached its new owner.
+            Stage::HandingOverJobs => deadlines.end.max(now + deadlines.forwarding.min(REPORT_TIMEOUT)),
+            Stage::Delivering => deadlines.end,
             Stage::ReportingDeliveries => now + REPORT_TIMEOUT,
             Stage::AwaitingCalls | Stage::Exiting => self.exit_deadline,
             // Each of their steps has to run, and has its own timeout.

@@ -5,6 +5,7 @@ mod due_work;
 mod failures;
 mod grains;
 mod last_host;
+mod last_steps;
 mod next_host;
 
 use std::sync::Arc;

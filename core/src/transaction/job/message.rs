@@ -181,6 +181,9 @@ pub struct Heartbeat {
     /// The jobs whose steps are still running.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub running: Vec<JobId>,
+    /// The records that aborted attempts were sending. They are stored in the commit that frees their jobs.
+    #[prost(message, repeated, tag = "2")]
+    pub records: Vec<Message>,
 }
 
 /// The reply to a [`Message`].

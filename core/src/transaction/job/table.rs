@@ -290,6 +290,12 @@ impl Jobs {
             Some(Request::Failed(error)) => self.fail(error, message, turn),
             Some(Request::Recovered(())) => self.reset_failures(&job, turn),
             Some(Request::Heartbeat(heartbeat)) => {
+                for record in heartbeat.records {
+                    let is_record = record.runner == runner && matches!(record.request, Some(Request::Record(_)));
+                    if is_record && self.admit(&record, turn.me) == Admission::New {
+                        self.apply(record, turn);
+                    }
+                }
                 let running = BTreeSet::from_iter(heartbeat.running);
                 let ended = self.claimed_by(runner).filter(|job| !running.contains(*job));
                 for job in ended.cloned().collect::<Vec<_>>() {

@@ -173,7 +173,7 @@ fn messages_never_change() {
         (Request::Returned(()), b"\x3a\0"),
         (Request::Rejected("no".into()), b"\x42\x02no"),
         (Request::Failed("no".into()), b"\x4a\x02no"),
-        (Request::Heartbeat(Heartbeat { running: vec!["id".into()] }), b"\x52\x04\x0a\x02id"),
+        (Request::Heartbeat(Heartbeat { running: vec!["id".into()], records: vec![] }), b"\x52\x04\x0a\x02id"),
     ];
     for (request, tail) in requests {
         let message = Message { runner, job: "id".into(), position, request: Some(request), ..Message::default() };

@@ -225,7 +225,7 @@ async fn send_requests(activation: &Activation, run: &Run, queue: UnboundedRecei
         let is_last = has_failed || matches!(request, Request::Rejected(_));
         let refusals = run.lock().refusals.take_if(|_| is_last);
         let has_open_calls = run.lock().has_open_calls;
-        let message = Message {
+        let message = Arc::new(Message {
             runner: run.me,
             job: run.id.clone(),
             position,
@@ -234,9 +234,12 @@ async fn send_requests(activation: &Activation, run: &Run, queue: UnboundedRecei
             divergence: run.divergence(),
             refusals,
             has_open_calls,
-        };
+        });
 
-        match send_with_retries(&activation.context, &grain, run, &message).await {
+        run.lock().in_flight = Some(Arc::clone(&message));
+        let outcome = send_with_retries(&activation.context, &grain, run, &message).await;
+        run.lock().in_flight = None;
+        match outcome {
             RequestOutcome::Accepted => {
                 if let Some(Request::Record(step) | Request::Update(step)) = &message.request {
                     run.recorded(step, position.steps);
@@ -247,7 +250,7 @@ async fn send_requests(activation: &Activation, run: &Run, queue: UnboundedRecei
                 drop(done.send(std::mem::take(&mut *lock(&run.updated))));
             }
             RequestOutcome::Overtaken => {
-                if let Some(request) = message.request {
+                if let Some(request) = Arc::unwrap_or_clone(message).request {
                     requests.postpone(QueuedRequest { request, update: None, done });
                     continue;
                 }

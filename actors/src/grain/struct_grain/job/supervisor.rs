@@ -17,6 +17,7 @@ use gristmill_core::transaction::job::{
     Suspicion,
 };
 use gristmill_messages::logging;
+use prost::Message as _;
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -162,6 +163,19 @@ impl JobHost {
         jobs.is_busy() || !runners.are_all_waiting(&jobs, |job| runs.get(job)?.waits_until(0), wall_clock())
     }
 
+    /// The records that an abort of the attempts would cancel, as far as they fit into a heartbeat.
+    fn records_in_flight(&self) -> Vec<Message> {
+        let mut room = self.activation.context.cluster.original_node().peers.local().config().frame_limit / 2;
+        let mut records = Vec::new();
+        for record in lock(&self.runs).values().filter_map(|run| run.independent_record()) {
+            if let Some(rest) = room.checked_sub(record.encoded_len()) {
+                room = rest;
+                records.push(record);
+            }
+        }
+        records
+    }
+
     fn jobs_of(snapshot: &Snapshot) -> Option<&Jobs> {
         Current::of(Some(snapshot)).ok()?.jobs.as_deref()
     }
@@ -283,6 +297,7 @@ impl Supervisor {
         let mut heartbeats = FuturesUnordered::new();
         let mut next = Instant::now();
         let mut reached = Instant::now();
+        let mut records = Vec::new();
         while needs_heartbeats || !self.handles.is_empty() {
             tokio::select! {
                 biased;
@@ -291,6 +306,7 @@ impl Supervisor {
                     next = Instant::now();
                 }
                 () = host.end_of(Activity::Steps), if !self.handles.is_empty() => {
+                    records = host.records_in_flight();
                     self.abort_all().await;
                     next = Instant::now();
                 }
@@ -307,7 +323,8 @@ impl Supervisor {
                     if reached.elapsed() > self.unreachable_timeout() {
                         return;
                     }
-                    heartbeats.push(send_heartbeat(&grain, host.me, self.handles.keys().cloned().collect()));
+                    let running = self.handles.keys().cloned().collect();
+                    heartbeats.push(send_heartbeat(&grain, host.me, Heartbeat { running, records: records.clone() }));
                     next = Instant::now() + HEARTBEAT_INTERVAL;
                 }
             }
@@ -372,9 +389,9 @@ enum HeartbeatOutcome {
     Failed,
 }
 
-async fn send_heartbeat(grain: &GrainRef, runner: Runner, running: Vec<JobId>) -> HeartbeatOutcome {
-    let is_last = running.is_empty();
-    let request = Some(Request::Heartbeat(Heartbeat { running }));
+async fn send_heartbeat(grain: &GrainRef, runner: Runner, heartbeat: Heartbeat) -> HeartbeatOutcome {
+    let is_last = heartbeat.running.is_empty();
+    let request = Some(Request::Heartbeat(heartbeat));
     match send(grain, &Message { runner, request, ..Message::default() }).await {
         Ok(_) if is_last => HeartbeatOutcome::HandedOver,
         Ok(reply) => HeartbeatOutcome::Received { lost: reply.lost },

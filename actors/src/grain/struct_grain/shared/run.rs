@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::transaction::job::{
-    Divergence, Failures, JobId, Journal, Position, Refusals, Request, Runner, Step, StepKind,
+    Divergence, Failures, JobId, Journal, Message, Position, Refusals, Request, Runner, Step, StepKind,
 };
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, SetOnce, mpsc, oneshot};
@@ -96,6 +96,8 @@ pub(crate) struct RunState {
     failure: Option<Request>,
     /// The number of requests that the runner has not finished.
     pub(crate) requests: usize,
+    /// The request that the runner is sending.
+    pub(crate) in_flight: Option<Arc<Message>>,
     /// The work of a step is being polled.
     is_working: bool,
     /// The work of a step was polled since the last probe.
@@ -271,6 +273,14 @@ impl Run {
         while self.lock().requests > 0 {
             self.request_finished.notified().await;
         }
+    }
+
+    /// The record in flight, if it can be stored without this attempt. Only that knows whether a call has overtaken it.
+    pub(crate) fn independent_record(&self) -> Option<Message> {
+        let state = self.lock();
+        let message = state.in_flight.as_deref()?;
+        let is_record = matches!(message.request, Some(Request::Record(_)));
+        (is_record && state.journal.open_calls().is_empty()).then(|| message.clone())
     }
 
     /// Notes that the record with this index is stored.
