@@ -241,3 +241,16 @@ tests:
         eval_time: 6m15s
         exp_samples:
           - { labels: '{version="2"}', value: 1 }
+
+  # Members that all remember the loss of a departed one raise a single alert.
+  - interval: 1m
+    input_series:
+      - { series: 'gristmill_departed_lost_moved_states{job="bad", instance="a"}', values: 3+0x5 }
+      - { series: 'gristmill_departed_lost_moved_states{job="bad", instance="b"}', values: 3+0x5 }
+      - { series: 'gristmill_departed_lost_moved_states{job="good", instance="a"}', values: 0+0x5 }
+    alert_rule_test:
+      - alertname: GristmillMovedStateIsLost
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { job: bad, severity: ticket }
+            exp_annotations: { summary: A former member has dropped the memory of moving grains }

@@ -63,3 +63,52 @@ impl ::prost::Name for AdmissionQueue {
         "/gristmill.statistics.AdmissionQueue".into()
     }
 }
+/// What one process has lost, by one metric.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemberLoss {
+    /// The run of its node, which a rejoin does not change.
+    #[prost(uint64, tag = "1")]
+    pub run: u64,
+    /// Its address.
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
+    /// The name of the metric, such as `lost_moved_states`.
+    #[prost(string, tag = "3")]
+    pub metric: ::prost::alloc::string::String,
+    /// The number of grains or messages.
+    #[prost(uint64, tag = "4")]
+    pub count: u64,
+    /// When it left or was declared dead; 0 before that.
+    #[prost(uint64, tag = "5")]
+    pub at: u64,
+}
+impl ::prost::Name for MemberLoss {
+    const NAME: &'static str = "MemberLoss";
+    const PACKAGE: &'static str = "gristmill.statistics";
+    fn full_name() -> ::prost::alloc::string::String {
+        "gristmill.statistics.MemberLoss".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/gristmill.statistics.MemberLoss".into()
+    }
+}
+/// A member appends this to its gossiped `MemberHeartbeat`, and sends it to the gossip actors of others when it leaves.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MemberLosses {
+    /// The losses of the members that have recently left or died.
+    #[prost(message, repeated, tag = "100")]
+    pub departed: ::prost::alloc::vec::Vec<MemberLoss>,
+    /// What counts as lost if the sender is declared dead.
+    #[prost(message, repeated, tag = "101")]
+    pub at_risk: ::prost::alloc::vec::Vec<MemberLoss>,
+}
+impl ::prost::Name for MemberLosses {
+    const NAME: &'static str = "MemberLosses";
+    const PACKAGE: &'static str = "gristmill.statistics";
+    fn full_name() -> ::prost::alloc::string::String {
+        "gristmill.statistics.MemberLosses".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/gristmill.statistics.MemberLosses".into()
+    }
+}

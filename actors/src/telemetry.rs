@@ -42,6 +42,7 @@ pub(crate) struct Telemetry {
     pub(crate) losses: throttle::Distinct,
     pub(crate) durable_calls: Mutex<CountedCalls>,
     pub(crate) tally: losses::Tally,
+    departed: Mutex<losses::Departed>,
 }
 
 /// The durable calls in the slots that a member sweeps.
@@ -84,6 +85,7 @@ impl Telemetry {
             losses: throttle::Distinct::default(),
             durable_calls: Mutex::default(),
             tally: losses::Tally::default(),
+            departed: Mutex::default(),
         }
     }
 

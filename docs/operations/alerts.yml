@@ -204,9 +204,10 @@ groups:
 
       - alert: GristmillMessagesAreLost
         expr: increase(gristmill_lost_messages_total[15m]) > 0
+          or max by (job) (gristmill_departed_lost_messages) > 0
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} has lost one-way messages"
+          summary: "{{ or $labels.instance `A former member` }} has lost one-way messages"
 
       - alert: GristmillStateIsUnsaved
         # Raise the threshold if a kind has a longer write_behind_delay.
@@ -218,9 +219,10 @@ groups:
 
       - alert: GristmillUnsavedStateIsLost
         expr: increase(gristmill_lost_unsaved_states_total[15m]) > 0
+          or max by (job) (gristmill_departed_lost_unsaved_states) > 0
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} may have lost acknowledged write-behind changes"
+          summary: "{{ or $labels.instance `A former member` }} may have lost acknowledged write-behind changes"
 
       - alert: GristmillMemoryBudgetIsExceeded
         expr: gristmill_memory_budget_exceeded == 1
@@ -238,9 +240,10 @@ groups:
 
       - alert: GristmillMovedStateIsLost
         expr: increase(gristmill_lost_moved_states_total[15m]) > 0
+          or max by (job) (gristmill_departed_lost_moved_states) > 0
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} has dropped the memory of moving grains"
+          summary: "{{ or $labels.instance `A former member` }} has dropped the memory of moving grains"
 
       - alert: GristmillErrorsAreUnhandled
         expr: increase(gristmill_unhandled_errors_total[15m]) > 0
@@ -250,15 +253,17 @@ groups:
 
       - alert: GristmillDeactivationsFail
         expr: increase(gristmill_failed_deactivations_total[15m]) > 0
+          or max by (job) (gristmill_departed_failed_deactivations) > 0
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} has ended grains without completing their on_deactivate"
+          summary: "{{ or $labels.instance `A former member` }} has ended grains without completing their on_deactivate"
 
       - alert: GristmillTopicMessagesAreMissed
         expr: increase(gristmill_missed_topic_messages_total[15m]) > 0
+          or max by (job) (gristmill_departed_missed_topic_messages) > 0
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} may have missed messages of topics"
+          summary: "{{ or $labels.instance `A former member` }} may have missed messages of topics"
 
       - alert: GristmillJobsDiverge
         expr: increase(gristmill_diverged_jobs_total[1h]) > 0

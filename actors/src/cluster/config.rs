@@ -592,6 +592,7 @@ fn hosting(kinds: &[Kind]) -> Hosting {
     Hosting {
         singletons: kinds.iter().flat_map(Kind::singletons).collect(),
         local_kinds: kinds.iter().filter(|kind| kind.is_local()).map(Kind::name).cloned().collect(),
+        movable_kinds: kinds.iter().filter(|kind| kind.is_movable).map(Kind::name).cloned().collect(),
         kinds_with_context: kinds.iter().filter(|kind| kind.needs_context()).map(Kind::name).cloned().collect(),
         keeps_memory: kinds.iter().any(|kind| kind.is_movable || kind.has_write_behind),
     }

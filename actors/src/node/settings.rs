@@ -49,6 +49,7 @@ pub(crate) struct Settings {
 pub(crate) struct Hosting {
     pub(crate) singletons: Vec<ClusterIdentity>,
     pub(crate) local_kinds: Vec<KindName>,
+    pub(crate) movable_kinds: Vec<KindName>,
     /// The kinds whose services are built from the cluster context.
     pub(crate) kinds_with_context: Vec<KindName>,
     /// Whether a kind is movable or writes behind, so that an activation may have the only copy of a state.

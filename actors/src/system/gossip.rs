@@ -7,6 +7,7 @@
 mod actor;
 mod consensus;
 mod keys;
+mod losses;
 mod updates;
 mod watchers;
 
@@ -19,6 +20,7 @@ use tokio::sync::oneshot;
 
 pub(crate) use self::actor::GossipActor;
 pub use self::consensus::{ConsensusError, ConsensusHandle};
+pub(crate) use self::losses::announce_losses;
 pub use self::updates::{GossipUpdate, GossipUpdates};
 #[cfg(test)]
 pub(crate) use self::watchers::UPDATE_BUFFER;

@@ -6,7 +6,7 @@ use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
 
 /// How long an increase is reported after its end, in milliseconds.
-const RETENTION: u64 = 5 * 60_000;
+pub(super) const RETENTION: u64 = 5 * 60_000;
 
 /// The growth of a counter since its last pause of five minutes.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]

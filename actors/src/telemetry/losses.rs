@@ -1,16 +1,21 @@
 //! Reports what a running node has lost. The log line, the metric, the problem and the alert follow from the [`Loss`]
 //! or the [`MessageLoss`]. No other code adds to these metrics.
 
+mod departed;
 mod tally;
 
 use std::fmt::Display;
 
 use gristmill_messages::{ClusterIdentity, logging};
 
+pub(super) use self::departed::Departed;
 pub(crate) use self::tally::{Report, Tally};
-use super::metrics::{Metrics, SharedCounter};
+use super::metrics::{Gauge, Metrics, SharedCounter};
 use super::{Telemetry, observer};
 use crate::call::outcome::Outcome;
+pub use crate::call::schema::statistics::MemberLoss;
+use crate::runtime::clock::wall_clock;
+use crate::runtime::sync::lock;
 
 /// What a grain has lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -214,6 +219,17 @@ impl LossMetric {
         })
     }
 
+    const fn departed_gauge(self, metrics: &Metrics) -> &Gauge {
+        match self {
+            Self::UnsavedStates => &metrics.departed_lost_unsaved_states,
+            Self::MovedStates => &metrics.departed_lost_moved_states,
+            Self::MemoryStates => &metrics.departed_lost_memory_states,
+            Self::Deactivations => &metrics.departed_failed_deactivations,
+            Self::Messages => &metrics.departed_lost_messages,
+            Self::TopicMessages => &metrics.departed_missed_topic_messages,
+        }
+    }
+
     const fn counter(self, metrics: &Metrics) -> &SharedCounter {
         match self {
             Self::UnsavedStates => &metrics.lost_unsaved_states,
@@ -248,6 +264,26 @@ impl Telemetry {
             observer::state_lost(identity, message, cause);
             self.failure(identity, "", Outcome::Failed, &format_args!("{message}: {cause}"));
         }
+    }
+
+    /// How much a metric of this node has recently grown.
+    pub(crate) fn recent_losses(&self, metric: LossMetric) -> u64 {
+        metric.counter(&self.metrics).recent().map_or(0, |increase| increase.count)
+    }
+
+    /// Adds losses of members that have left or died, and removes those that have expired.
+    pub(crate) fn merge_departed_losses(&self, losses: Vec<MemberLoss>) {
+        let mut departed = lock(&self.departed);
+        departed.merge(losses, wall_clock());
+        for metric in LossMetric::ALL {
+            metric.departed_gauge(&self.metrics).set(departed.total(metric));
+        }
+    }
+
+    /// The losses of the members that have recently left or died.
+    pub(crate) fn departed_losses(&self) -> Vec<MemberLoss> {
+        self.merge_departed_losses(Vec::new());
+        lock(&self.departed).to_vec()
     }
 
     /// Does nothing if `count` is 0.

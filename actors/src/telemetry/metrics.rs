@@ -189,6 +189,20 @@ metrics! {
     lost_moved_states: SharedCounter as u64,
     /// Activations on this member whose `on_deactivate` failed, was cut off or was skipped.
     failed_deactivations: SharedCounter as u64,
+    /// Recent `lost_unsaved_states` of the members that have left or died in the last five minutes. It includes the
+    /// unsaved states that a dead member last reported.
+    departed_lost_unsaved_states: Gauge as u64,
+    /// Recent `lost_moved_states` of the members that have left or died in the last five minutes. It includes the
+    /// movable grains that a dead member last reported.
+    departed_lost_moved_states: Gauge as u64,
+    /// Recent `lost_memory_states` of the members that have left or died in the last five minutes.
+    departed_lost_memory_states: Gauge as u64,
+    /// Recent `failed_deactivations` of the members that have left or died in the last five minutes.
+    departed_failed_deactivations: Gauge as u64,
+    /// Recent `lost_messages` of the members that have left or died in the last five minutes.
+    departed_lost_messages: Gauge as u64,
+    /// Recent `missed_topic_messages` of the members that have left or died in the last five minutes.
+    departed_missed_topic_messages: Gauge as u64,
     /// Messages that a system actor of this node refused because its queue was full.
     shed: Counter as u64,
     /// Malformed or unexpected messages from peers.
@@ -322,6 +336,10 @@ impl AgeGauge {
         if let Some(new) = new {
             *counts.entry(new).or_default() += 1;
         }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        lock(&self.0).values().sum()
     }
 
     pub(crate) fn oldest(&self) -> Option<u64> {

@@ -17,6 +17,7 @@ use crate::cluster::ShutdownError;
 use crate::node::{DeliveryMessage, GossipMessage, MemberListMessage, Node, Parts, PlacementMessage, Role};
 use crate::request::flush_connections;
 use crate::runtime::timer::deadline_in;
+use crate::system::gossip::announce_losses;
 use crate::system::provider::ProviderMessage;
 use crate::system::storage::{ReminderMessage, StorageMessage};
 use crate::telemetry::losses::Report;
@@ -122,6 +123,10 @@ impl Instance {
             }
             Stage::AwaitingCalls => self.await_calls().await,
             Stage::Releasing => {
+                if node.role == Role::Member {
+                    await_halted_grains(node).await;
+                    announce_losses(node).await;
+                }
                 self.release_storage().await;
                 drop(timeout(STOP_TIMEOUT, parts.member_list.ask(MemberListMessage::Depart)).await);
                 // Not earlier: a new member that did not find this one in the registry might form a second cluster.
@@ -130,7 +135,7 @@ impl Instance {
             Stage::Stopping => {
                 let stopped = self.stop_actors().await;
                 if node.telemetry.tally.report().is_some() {
-                    drop(timeout(HALT_TIMEOUT, wait_until(|| node.activations.is_empty())).await);
+                    await_halted_grains(node).await;
                 }
                 return stopped;
             }
@@ -178,6 +183,10 @@ async fn run_timers(node: &Arc<Node>, stage: Stage) {
             node.step_departure(Input::Timer);
         }
     }
+}
+
+async fn await_halted_grains(node: &Node) {
+    drop(timeout(HALT_TIMEOUT, wait_until(|| node.activations.is_empty())).await);
 }
 
 async fn await_last_steps(node: &Node, orphaned: &[KindName]) {

@@ -13,12 +13,14 @@ use gristmill_transport::Lane;
 use prost::Message as _;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
+use crate::call::schema::statistics::MemberLosses;
 use crate::node::peers::ContactError;
 use crate::node::{GossipExport, GossipMessage, Node, PeerRequest, PlacementMessage, Role, Values, refuse_unknown};
 use crate::runtime::environment::random;
 use crate::runtime::tasks::spawn_boxed;
 use crate::runtime::timer::deadline_in;
 use crate::system::gossip::keys::{heartbeat, topology_hash, topology_value};
+use crate::system::gossip::losses;
 use crate::system::gossip::watchers::Watchers;
 use crate::telemetry::event::{ClusterEvent, TopologyApplyError};
 
@@ -97,6 +99,9 @@ impl Actor for GossipActor {
             GossipMessage::Timer(epoch) => state.step(&myself, Input::Timer(epoch)),
             GossipMessage::Beat => state.send_heartbeat(&myself),
             GossipMessage::Counted(value) => state.step(&myself, Input::Set { key: HEARTBEAT.into(), value }),
+            GossipMessage::FromPeer(request) if request.is::<MemberLosses>() => {
+                losses::receive_announcement(&state.node, request);
+            }
             GossipMessage::FromPeer(request) => state.receive(&myself, request),
             GossipMessage::Write { key, value, reply } => {
                 let _ = reply.send(state.write(&myself, key, value));
@@ -134,7 +139,8 @@ impl GossipState {
         spawn_boxed(async move {
             let Some(parts) = node.parts() else { return };
             let Some(counts) = parts.placement.ask(PlacementMessage::Count).await else { return };
-            drop(myself.cast(GossipMessage::Counted(heartbeat(counts))));
+            let losses = losses::for_heartbeat(&node, &counts);
+            drop(myself.cast(GossipMessage::Counted(heartbeat(counts, &losses))));
         });
     }
 
@@ -154,6 +160,9 @@ impl GossipState {
         // The hash does not cover the block list.
         if self.published_hash.replace(topology.hash()) != Some(topology.hash()) {
             self.diverged_at.get_or_insert_with(|| self.node.clock.now());
+        }
+        for (_, heartbeat) in self.gossip.get(HEARTBEAT).filter(|(member, _)| topology.is_blocked(*member)) {
+            losses::member_died(&self.node, heartbeat);
         }
         self.feed(myself, Input::MembersChanged { members });
         let input = Input::Set { key: TOPOLOGY.into(), value: topology_value(topology.hash()) };
@@ -218,6 +227,11 @@ impl GossipState {
         for event in out.drain_events() {
             logging::trace!(?event, "gossip");
             self.watchers.notify(&event);
+            if let Event::Updated { key, value, .. } = &event
+                && key.as_str() == HEARTBEAT
+            {
+                losses::receive_heartbeat(&self.node, value);
+            }
             match event {
                 Event::Updated { .. } | Event::Removed { .. } => result.changed = true,
                 Event::Purged { .. } => {}

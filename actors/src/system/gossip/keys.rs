@@ -6,12 +6,16 @@ use gristmill_core::KindName;
 use gristmill_core::gossip::GossipValue;
 use gristmill_messages::TopologyHash;
 use gristmill_messages::cluster::{ActorStatistics, ClusterTopology, MemberHeartbeat};
+use prost::Message as _;
 
-/// Encodes a member's grain counts by kind.
-pub(super) fn heartbeat(counts: BTreeMap<KindName, usize>) -> GossipValue {
+use crate::call::schema::statistics::MemberLosses;
+
+/// Encodes a member's grain counts by kind, and its losses as further fields of the same message.
+pub(super) fn heartbeat(counts: BTreeMap<KindName, usize>, losses: &MemberLosses) -> GossipValue {
     let counted = |(kind, count): (KindName, usize)| (kind.to_string(), i64::try_from(count).unwrap_or(i64::MAX));
     let actor_count = counts.into_iter().map(counted).collect();
-    GossipValue::of(&MemberHeartbeat { actor_statistics: Some(ActorStatistics { actor_count }) })
+    let value = GossipValue::of(&MemberHeartbeat { actor_statistics: Some(ActorStatistics { actor_count }) });
+    GossipValue { data: [&*value.data, &*losses.encode_to_vec()].concat().into(), ..value }
 }
 
 pub(super) fn grain_counts(heartbeat: &GossipValue) -> Option<BTreeMap<KindName, u64>> {

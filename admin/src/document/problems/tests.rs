@@ -437,6 +437,7 @@ fn each_documented_condition_is_reported_at_its_threshold() {
         let Some(LossProblem { condition, alert, .. }) = metric.problem() else { continue };
         assert!(manual.contains(&format!("| `{condition}` | `warn` | `{alert}` |")), "{condition}");
         assert!(alerts.contains(&format!("alert: {alert}\n        expr: increase({name}[")), "{alert}");
+        assert!(alerts.contains(&format!("(gristmill_departed_{}) > 0", metric.name())), "{alert}");
     }
 }
 

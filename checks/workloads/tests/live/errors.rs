@@ -1,5 +1,6 @@
 //! An error that no caller receives is logged, counted and a problem on the dashboard. So is a loss.
 
+mod departed;
 mod hosted;
 mod losses;
 mod struct_grains;

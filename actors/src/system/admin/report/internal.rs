@@ -16,7 +16,7 @@ pub use crate::telemetry::CountedCalls;
 pub use crate::telemetry::event::descriptions::event_text;
 use crate::telemetry::event::{ClusterEvent, Operation};
 pub use crate::telemetry::incidents::Increase;
-pub use crate::telemetry::losses::{LossMetric, LossProblem};
+pub use crate::telemetry::losses::{LossMetric, LossProblem, MemberLoss};
 pub use crate::telemetry::statistics::{
     AdmissionQueue, AdmissionReport, BETWEEN_STEPS, BrokenLink, HotGrain, LiveCounts, MemoryReport, MethodCalls,
     OperationsReport, RunningCall, SlowCall, StorageReport, TickCounts, Withdrawal,

@@ -10,7 +10,7 @@ use crate::runtime::clock::milliseconds;
 use crate::runtime::sync::lock;
 use crate::telemetry::CountedCalls;
 use crate::telemetry::incidents::Increase;
-use crate::telemetry::losses::LossMetric;
+use crate::telemetry::losses::{LossMetric, MemberLoss};
 use crate::telemetry::statistics::{
     AdmissionReport, BrokenLink, Failure, HotGrain, LiveCounts, MemoryReport, MethodCalls, RunningCall, SlowCall,
     StorageReport, Withdrawal,
@@ -104,6 +104,9 @@ pub struct Diagnostics {
     /// The number of such calls since the process started.
     #[prost(uint64, tag = "28")]
     pub cpu_shed_calls: u64,
+    /// The losses of the members that have recently left or died.
+    #[prost(message, repeated, tag = "29")]
+    pub departed_losses: Vec<MemberLoss>,
 }
 
 impl Diagnostics {
@@ -160,6 +163,7 @@ impl Diagnostics {
             admission: node.config.storage.as_ref().map(|_| node.admission.report()),
             short_of_cpu_since: node.cpu.overloaded_since(),
             cpu_shed_calls: statistics.cpu_shed_calls.load(Ordering::Relaxed),
+            departed_losses: telemetry.departed_losses(),
         }
     }
 }
