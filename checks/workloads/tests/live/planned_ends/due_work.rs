@@ -66,7 +66,7 @@ enum Deploy {
     /// The next host starts first, twice in a row.
     Surge,
     RestartOfHost,
-    /// The other member stops a second after the host.
+    /// The other member stops a second after the host, and starts after it.
     RestartOfAll,
 }
 
@@ -100,7 +100,7 @@ async fn worst_delay(work: Work, deploy: Deploy, deploy_after: Duration) -> Dura
             shut_down(&first).await;
             sleep(SECOND).await;
             shut_down(&seed).await;
-            [start(site.without_kinds("a")).await.0, start_host("b").await]
+            [start_host("a").await, start(site.without_kinds("b")).await.0]
         }
     };
     let deployed = Instant::now();
