@@ -63,7 +63,7 @@ use syn::Item;
 /// | `client = Teller` | `AccountClient` | names the client |
 /// | `name_type = Uuid` | `String` | sets the type of the grain's name: any serde type |
 /// | `memory` | | stores no state. The struct needs only `Default` and `Clone`, and has no collections, indexes, jobs or `write_behind` |
-/// | `movable` | | with `memory`, keeps the state and the typed timers when the grain moves to another member, as in a deploy. The struct also needs `Serialize` and `Deserialize`, and has up to 1 MiB of JSON. A crash still resets it, and so does idleness without `Kind::idle_after(None)` |
+/// | `movable` | | with `memory`, keeps the state and the typed timers when the grain moves to another member, as in a deploy. The struct also needs `Serialize` and `Deserialize`, and has up to 15 MiB of JSON. A crash still resets it, and so does idleness without `Kind::idle_after(None)` |
 /// | `schema = 2` | 1 | sets the schema version to write. A stored version never decreases |
 /// | `reads_schema = 3` | `schema` | sets the highest schema version that this program loads |
 /// | `contract` | | enables `gristmill_testkit::assert_contract`. It needs the feature `contract`, and `schemars::JsonSchema` on all types |

@@ -11,7 +11,7 @@ pub(crate) fn batch_len(frame_limit: usize) -> usize {
     (256 * 1024).min(frame_limit / 4)
 }
 
-/// The size of the largest parcel. Its frame may also have an incomplete batch, and the releases of the previous one.
+/// The size of the largest parcel. The rest of its frame is for its identity, and the releases of the previous batch.
 pub(crate) fn max_len(frame_limit: usize) -> usize {
     frame_limit - 3 * batch_len(frame_limit)
 }

@@ -231,7 +231,7 @@ impl Kind {
     /// Queued messages go to the next activation. The default is `None`: there is no timeout, and a hanging turn blocks
     /// the grain.
     ///
-    /// Code that never awaits cannot be interrupted.
+    /// A movable grain undoes the turn instead, and stays active. Code that never awaits cannot be interrupted.
     #[must_use]
     pub fn turn_timeout(mut self, timeout: impl Into<Option<Duration>>) -> Self {
         Arc::make_mut(&mut self.settings).turn_timeout = timeout.into();

@@ -535,6 +535,7 @@ impl Activations {
         }
         let before = core::mem::replace(&mut self.rendezvous, rendezvous);
         self.handover.topology_changed(now, &self.rendezvous);
+        self.arrivals.topology_changed(self.rendezvous.topology());
         self.reroute_parcels(now, out);
         match self.phase {
             DirectoryPhase::Idle => self.phase = DirectoryPhase::Serving,

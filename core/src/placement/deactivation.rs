@@ -50,7 +50,7 @@ pub enum Cause {
     /// A turn has panicked, or the handler of a hosted actor has returned an error.
     #[error("the grain has panicked or failed")]
     Panicked,
-    /// A turn has taken too long.
+    /// A turn has taken too long. A movable grain undoes that turn instead.
     #[error("the turn_timeout has expired")]
     TurnTimeout,
     /// Another cluster may have used the storage backend.
@@ -106,7 +106,7 @@ impl Cause {
             Self::CommitFailed      => (LastTurn, Skipped, Dropped,           Flushed, Reason::Stopped),
             Self::ReloadFailed      => (LastTurn, Skipped, Dropped,           Flushed, Reason::Stopped),
             Self::Panicked          => (LastTurn, Skipped, Reset,             Flushed, Reason::Panicked),
-            Self::TurnTimeout       => (LastTurn, Skipped, Moves,             Flushed, Reason::Unresponsive),
+            Self::TurnTimeout       => (LastTurn, Skipped, Dropped,           Flushed, Reason::Unresponsive),
             Self::Discarded         => (LastTurn, Skipped, Lost(Outdated),    Flushed, Reason::Discarded),
             Self::Killed            => (Aborted,  Skipped, Dropped,           Flushed, Reason::Stopped),
             Self::DrainTimeout      => (Aborted,  Skipped, Dropped,           Flushed, Reason::Unresponsive),
@@ -188,7 +188,7 @@ pub enum Hook {
 /// activation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Memory {
-    /// It goes to the next activation in a parcel. A turn that was cancelled is undone first.
+    /// It goes to the next owner in a parcel. A turn that was cancelled is undone first.
     Moves,
     /// The next activation starts from its default, unless the memory already moves. An activation that has not become
     /// active passes on the parcel from which it was starting.

@@ -56,7 +56,11 @@ impl Cell {
         let has_code = |code| matches!(handled, Ok(Err(error)) if error.code == code);
         let is_one_way = lock(&self.work).as_ref().is_some_and(|work| work.is_one_way);
         let is_own_call = call.origin.deadline.is_none() && call.origin.metadata.is_own() && !call.is_reserved();
-        let is_interrupted = handled.is_err() || has_code(ErrorCode::Panicked);
+        let is_interrupted = match *handled {
+            Ok(_) => has_code(ErrorCode::Panicked),
+            Err(Interruption::Panicked) => true,
+            Err(timeout) => !self.outlives(timeout),
+        };
         match source {
             Source::Direct if is_one_way => Some(ErrorSource::OneWay),
             Source::Direct | Source::Timer if is_own_call && is_interrupted => Some(ErrorSource::InterruptedOwnCall),

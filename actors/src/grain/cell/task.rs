@@ -63,15 +63,17 @@ impl Cell {
         self.await_publications().await;
 
         match exit {
-            TaskExit::Cold | TaskExit::NotActivated(_) => return,
             TaskExit::Deactivated(cause) => self.apply(&mut self.lock(), *cause, Start::Now),
-            TaskExit::Cancelled => {}
+            TaskExit::Cold | TaskExit::NotActivated(_) | TaskExit::Cancelled => {}
         }
+        // `on_activate` may have deleted the grain too, which must not start from its parcel again.
         if driver.is_some_and(|driver| driver.pipeline.has_deleted()) {
             self.apply(&mut self.lock(), Cause::Deleted, Start::Now);
         }
-        self.context.report_unfinished_hook(self.ending());
-        self.pack_parcel();
+        if !matches!(exit, TaskExit::NotActivated(_)) {
+            self.context.report_unfinished_hook(self.ending());
+            self.pack_parcel();
+        }
     }
 
     /// The handle of a struct grain wraps this cell, and has the state.

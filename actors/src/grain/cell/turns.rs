@@ -316,18 +316,24 @@ impl Cell {
             {
                 Some(self.end_exclusive_turn(driver, message, Err(panic.error())).map(Continue).boxed())
             }
-            (Err(interruption), _) => Some(self.end_interrupted_turn(interruption, grain).boxed()),
+            (Err(interruption), _) => Some(self.end_interrupted_turn(message, interruption, grain).boxed()),
         }
     }
 
-    /// Fails the call. The activation ends, unless the turn panicked and the kind has [`OnPanic::Keep`].
+    /// Fails the call. The activation ends, unless it [outlives](Self::outlives) the interruption.
     async fn end_interrupted_turn(
         &self,
+        message: &Envelope,
         interruption: Interruption,
         grain: &mut Option<Box<dyn AnyGrain>>,
     ) -> ControlFlow<Cause> {
         let error = Err(interruption.error());
-        if interruption == Interruption::Panicked && self.settings.on_panic == OnPanic::Keep {
+        let timed_out = || Failure::UnknownOutcome(format!("the grain {interruption}"));
+        if self.outlives(interruption) {
+            // The task of a timer would take a failure for the end of the activation.
+            if interruption != Interruption::Panicked && message.origin.deadline.is_some() {
+                self.take_caller().reply.fail(timed_out());
+            }
             let must_reload = self.end_turn(error);
             return if must_reload { self.reload(grain).await } else { Continue(()) };
         }
@@ -339,7 +345,7 @@ impl Cell {
                 Cause::Panicked
             }
             Interruption::TimedOut(_) => {
-                caller.fail(Failure::UnknownOutcome(format!("the grain {interruption}")));
+                caller.fail(timed_out());
                 Cause::TurnTimeout
             }
         };
@@ -349,6 +355,14 @@ impl Cell {
             driver.finish().await;
         }
         Break(cause)
+    }
+
+    /// Whether the grain undoes an interrupted turn, and stays active.
+    pub(super) fn outlives(&self, interruption: Interruption) -> bool {
+        match interruption {
+            Interruption::Panicked => self.settings.on_panic == OnPanic::Keep,
+            Interruption::TimedOut(_) => self.context.known_driver().is_some_and(|driver| driver.is_movable()),
+        }
     }
 
     #[cold]

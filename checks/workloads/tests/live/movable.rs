@@ -245,9 +245,21 @@ fn large_state_moves() {
 fn turn_timeout_undoes_only_the_hung_turn() {
     run_with(without_database, async |world| {
         let site = Site::start(world, |events| hooked(events).turn_timeout(SECOND)).await;
-        site.room.run(vec![Step::Add(10), Step::Hang]).await.unwrap_err();
+        assert!(site.room.run(vec![Step::Add(10), Step::Hang]).await.unwrap_err().may_have_committed());
         site.assert_kept(1).await;
-        assert_eq!(site.events.take(), ["start 1"]);
+        assert!(site.events.take().is_empty());
+    });
+}
+
+#[test]
+fn ticks_that_time_out_block_no_change() {
+    run_with(without_database, async |world| {
+        let site = Site::start(world, |events| plain(events).turn_timeout(SECOND)).await;
+        site.run([Step::Repeat(SECOND / 10, vec![Step::Add(10), Step::Hang])]).await;
+        sleep(SECOND * 7 / 2).await;
+        assert_eq!(metrics_of(world, site.owner().await).await.unhandled_errors, 3);
+        site.run([Step::Add(1)]).await;
+        site.assert_kept(2).await;
     });
 }
 

@@ -1,35 +1,45 @@
 //! Tracks the grains that fail to start from their parcels: rule 9 of [moves](crate::placement::moves).
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use core::mem::take;
 
-use gristmill_messages::ClusterIdentity;
+use gristmill_messages::{ClusterIdentity, MemberId};
 
 use super::internal::{ActivationsOut, InternalEvent};
 use super::table::Slot;
 use crate::placement::moves::FailedArrivals;
+use crate::topology::Topology;
 
 /// All collections have the hashes of identities as their keys, because each attempt has another slot.
 #[derive(Debug, Default)]
 pub(super) struct Arrivals {
-    /// The grains that this node has taken from a member that stays, and on which they worked.
-    taken_over: BTreeSet<u64>,
+    /// The grains that this node has taken from a member that stays, and on which they worked, with that member.
+    taken_over: BTreeMap<u64, MemberId>,
     /// Those of them that have failed here.
-    regressions: BTreeSet<u64>,
+    regressions: BTreeMap<u64, MemberId>,
     failures: BTreeMap<u64, (Arc<ClusterIdentity>, String)>,
     has_changed: bool,
 }
 
 impl Arrivals {
-    pub(super) fn take_over(&mut self, hash: u64) {
-        self.taken_over.insert(hash);
+    pub(super) fn take_over(&mut self, hash: u64, holder: MemberId, topology: &Topology) {
+        if stays(holder, topology) {
+            self.taken_over.insert(hash, holder);
+        }
+    }
+
+    /// No grain can return to a member that has left. So the oldest host is always ready.
+    pub(super) fn topology_changed(&mut self, topology: &Topology) {
+        self.has_changed |= !self.regressions.is_empty();
+        self.taken_over.retain(|_, holder| stays(*holder, topology));
+        self.regressions.retain(|_, holder| stays(*holder, topology));
     }
 
     pub(super) fn fail(&mut self, slot: &Slot, cause: String) {
-        if self.taken_over.remove(&slot.hash) {
-            self.regressions.insert(slot.hash);
+        if let Some(holder) = self.taken_over.remove(&slot.hash) {
+            self.regressions.insert(slot.hash, holder);
         }
         self.failures.insert(slot.hash, (Arc::clone(&slot.identity), cause));
         self.has_changed = true;
@@ -53,9 +63,13 @@ impl Arrivals {
     }
 
     fn summary(&self) -> Option<FailedArrivals> {
-        let hash = self.regressions.first().or_else(|| self.failures.keys().next())?;
+        let hash = self.regressions.keys().next().or_else(|| self.failures.keys().next())?;
         let (example, cause) = self.failures.get(hash)?.clone();
         let is_regression = !self.regressions.is_empty();
         Some(FailedArrivals { grains: self.failures.len(), example, cause, is_regression })
     }
+}
+
+fn stays(member: MemberId, topology: &Topology) -> bool {
+    topology.members().iter().any(|other| other.id == member)
 }

@@ -120,12 +120,11 @@ impl Activations {
 
         let has_offers = !offers.is_empty();
         let mut accepted = Vec::new();
-        let holder_stays = self.rendezvous.topology().members().iter().any(|member| member.id == holder);
         for Offer { activation, identity, parcel, has_failed } in offers {
             let hash = identity.stable_hash();
             if self.may_host(&identity.kind, hash) && self.handover.is_listed(holder, hash, activation) {
-                if holder_stays && !has_failed {
-                    self.arrivals.take_over(hash);
+                if !has_failed {
+                    self.arrivals.take_over(hash, holder, self.rendezvous.topology());
                 }
                 self.park_copy(now, identity, parcel, out);
                 accepted.push(activation);
@@ -193,18 +192,30 @@ impl Activations {
         if now >= poll.lease_end {
             return out.effect(InternalEffect::AnswerFetch(poll.request, None));
         }
+        let offers = self.next_batch(asker, poll.batch_bytes);
+        let reply = FetchReply { offers, released, has_more, clock: self.clock() };
+        out.effect(InternalEffect::AnswerFetch(poll.request, Some(reply)));
+    }
+
+    /// A parcel that exceeds a batch goes last and alone. A slow link, or a lower frame limit of the asker, could
+    /// otherwise cost all parcels behind it.
+    fn next_batch(&self, asker: MemberId, batch_bytes: usize) -> Vec<Offer> {
         let mut offers = Vec::new();
         let mut bytes = 0;
+        let mut first_large = None;
         for offer in self.parcels.all_for(asker).take(MAX_OFFERS).filter_map(|activation| self.offer(activation)) {
             let Offer { identity, parcel, .. } = &offer;
+            if parcel.contents.len() > batch_bytes {
+                first_large.get_or_insert(offer);
+                continue;
+            }
             bytes += identity.kind.len() + identity.identity.len() + parcel.contents.len() + OFFER_OVERHEAD;
             offers.push(offer);
-            if bytes >= poll.batch_bytes {
+            if bytes >= batch_bytes {
                 break;
             }
         }
-        let reply = FetchReply { offers, released, has_more, clock: self.clock() };
-        out.effect(InternalEffect::AnswerFetch(poll.request, Some(reply)));
+        if offers.is_empty() { Vec::from_iter(first_large) } else { offers }
     }
 
     fn offer(&self, activation: ActivationId) -> Option<Offer> {

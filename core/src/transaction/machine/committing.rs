@@ -248,9 +248,10 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
     }
 
     pub(super) fn fail(&mut self, error: E, out: &mut Out<C, S, E>) {
-        // An activation that has ended has parked its flush, or has reported its loss.
+        // An activation that has ended has moved its flush or its commit in doubt, or has reported its loss.
         let has_ended = self.recovery.stage == recovery::Stage::Ended;
-        let is_reported = |batch: &Batch<_, _>| !(batch.is_release() || has_ended && batch.is_flush());
+        let may_move = |batch: &Batch<_, _>| batch.is_flush() || self.recovery.is_movable;
+        let is_reported = |batch: &Batch<_, _>| !(batch.is_release() || has_ended && may_move(batch));
         if self.is_open() || self.pipeline.batches().next().is_some_and(is_reported) {
             out.event(Event::CommitFailed(error.clone()));
         }

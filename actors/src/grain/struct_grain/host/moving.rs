@@ -42,11 +42,8 @@ impl Activation {
             return;
         };
         // From here on, a loss is that of a move.
-        let has_changed = self.driver.memory.take();
-        // The successor has to fence even a part of an atomic call that has only read the default state.
-        if (has_changed || self.driver.pipeline.has_part())
+        if self.driver.memory.take()
             && let Err(cause) = contained(|| self.pack_with(codec))
-            && has_changed
         {
             self.context.report_loss(Loss::MovedState, &cause);
         }

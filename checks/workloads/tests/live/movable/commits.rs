@@ -248,3 +248,14 @@ fn state_waits_until_on_activate_can_commit() {
         assert_eq!(reports(&site).await, [11]);
     });
 }
+
+#[test]
+fn deletion_by_on_activate_is_not_repeated() {
+    run(async |world| {
+        let site = Site::start(world, hooked).await;
+        site.run([Step::OnActivate(vec![Step::Report, Step::Delete])]).await;
+        site.begin_move().await;
+        assert_eq!(reports(&site).await, [1]);
+        site.assert_kept(0).await;
+    });
+}

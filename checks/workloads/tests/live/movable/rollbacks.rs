@@ -168,3 +168,15 @@ async fn rooms_of_the_bad_version_make_no_other_member_unready() {
         assert_eq!(pod.context.health(), Ok(()));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn member_becomes_ready_once_its_rooms_cannot_return() {
+    let network = MemoryNetwork::default();
+    let old = Pod::start(&network, 0, plain(Events::default())).await;
+    old.fill_rooms().await;
+
+    let new = Pod::start(&network, 1, Kind::of::<Incompatible>()).await;
+    new.assert_unready("missing field");
+    old.stop().await;
+    assert_eq!(new.context.health(), Ok(()));
+}

@@ -78,6 +78,16 @@ fn reply_is_bounded_and_begins_with_awaited_grains() {
 }
 
 #[test]
+fn large_parcel_goes_last_and_alone() {
+    let mut node = DirectoryNode::moving();
+    let large = SealedParcel { contents: vec![0; 3_000].into(), has_flush: false, failed_starts: 0 };
+    node.output(InternalInput::Parked(activation(1), Ok(DeactivationReason::OwnershipMoved), large));
+    node.parks(2);
+    assert_eq!(offered(&node.is_fetched(&[])), [2]);
+    assert_eq!(offered(&node.is_fetched(&[2])), [1]);
+}
+
+#[test]
 fn long_poll_ends_with_a_parcel_or_its_timeout() {
     let mut node = DirectoryNode::moving();
     assert_eq!(node.is_fetched(&[]), Output::default());
