@@ -122,6 +122,7 @@ impl ClusterMessage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shutdown {
     pub(crate) grace: Option<Duration>,
+    waits_for_successor: bool,
 }
 
 impl Shutdown {
@@ -133,14 +134,25 @@ impl Shutdown {
     /// The last host of a kind drains its grains before the announcement, so that they can still call each other.
     #[must_use]
     pub const fn graceful(grace: Duration) -> Self {
-        Self { grace: Some(grace) }
+        Self { grace: Some(grace), waits_for_successor: false }
     }
 
     /// Stops immediately without notifying the other members, but releases all local resources. It interrupts a
     /// graceful shutdown that is in progress. Movable state and unsaved write-behind changes are lost.
     #[must_use]
     pub const fn immediate() -> Self {
-        Self { grace: None }
+        Self { grace: None, waits_for_successor: false }
+    }
+
+    /// Makes the last host of a kind wait for a new host, so that memory survives if all members are replaced at once.
+    /// By default, it drops that memory and does not wait. An immediate shutdown ignores this.
+    ///
+    /// The member waits only if it has movable state, a message for `hand_over` or write-behind changes that it cannot
+    /// store. Meanwhile, its grains are deactivated, and it admits new members. It gives up after about three quarters
+    /// of the grace period, and at most 4 s before its end.
+    #[must_use]
+    pub const fn wait_for_successor(self) -> Self {
+        Self { waits_for_successor: true, ..self }
     }
 }
 

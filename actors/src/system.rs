@@ -8,5 +8,6 @@ pub(crate) mod member_list;
 pub(crate) mod placement;
 pub(crate) mod provider;
 pub(crate) mod remoting;
+pub(crate) mod shutdown_status;
 pub(crate) mod storage;
 pub(crate) mod topic;

@@ -11,6 +11,8 @@
 //! 3. A graceful shutdown during a drain or a withdrawal only shortens the deadlines, and cancels the rejoin.
 //! 4. A member that is evicted during a drain or a withdrawal still rejoins. Nothing does after a shutdown, or
 //!    after a storage conflict that has halted the grains. A drained member hosts again if no other host is left.
+//! 5. Only a shutdown limits the time in which the owner of a parcel may fetch it. In a [`Cause::Replacement`],
+//!    a last host also stays in [`Stage::WindingDown`] until it has a successor, because it can admit one only there.
 //!
 //! Grains get these causes, whose consequences are in [`deactivation`]:
 //!
@@ -28,9 +30,8 @@ pub mod wind_down;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::grace::{Deadlines, NEVER, STOP_TIMEOUT};
+use crate::grace::{ABORT_TIMEOUT, Deadlines, NEVER, STOP_TIMEOUT};
 use crate::placement::deactivation;
-use crate::placement::moves::GRACE_EXTENSION;
 use crate::time::Timestamp;
 
 /// The grace period after a link has broken. The grains still work, so they get time to finish.
@@ -44,6 +45,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 pub enum Cause {
     /// The program shuts the node down with this grace period.
     Shutdown(Duration),
+    /// A shutdown in which the program expects new members, so that memory waits for a host.
+    Replacement(Duration),
     /// The program stops the node at once, or one of its parts has failed.
     ImmediateShutdown,
     /// An operator drains the member, or lets it host again.
@@ -96,7 +99,7 @@ pub enum Stage {
     AbortingSteps,
     /// The last host of topics lets the subscribed grains catch up.
     AwaitingSubscribers,
-    /// A last host deactivates its grains while they can still call each other.
+    /// A last host deactivates its grains while they can still call each other, and may wait for a successor.
     WindingDown,
     /// It announces that it leaves, which gives its grains new owners, and ends its subscriptions.
     Leaving,
@@ -224,10 +227,11 @@ pub struct Departure {
     next: Option<Next>,
     exit_cause: Option<Cause>,
     hosts: bool,
+    is_replaced: bool,
     stage: Stage,
     stage_deadline: Timestamp,
     deadlines: Deadlines,
-    /// The end of the grace period of a shutdown. That of a drain does not limit outgoing calls.
+    /// The end of the grace period of a shutdown. That of a drain limits neither outgoing calls nor parcels.
     exit_deadline: Timestamp,
     cut_off: Option<Grains>,
     ended: u16,
@@ -243,6 +247,7 @@ impl Departure {
             next: None,
             exit_cause: None,
             hosts,
+            is_replaced: false,
             stage: Stage::Serving,
             stage_deadline: NEVER,
             deadlines: Deadlines::unlimited(),
@@ -285,7 +290,7 @@ impl Departure {
             Cause::Withdrawal(_) => Some(Next::Client),
             Cause::Eviction => Some(self.config.after_eviction),
             // These exit whether or not they are the first cause.
-            Cause::Shutdown(_) | Cause::ImmediateShutdown | Cause::StorageConflict => None,
+            Cause::Shutdown(_) | Cause::Replacement(_) | Cause::ImmediateShutdown | Cause::StorageConflict => None,
         };
         self.cause = Some(cause);
         self.apply(now, cause, out);
@@ -301,8 +306,9 @@ impl Departure {
         match cause {
             Cause::Command { hosts, .. } => self.hosts = hosts,
             Cause::Withdrawal(_) => {}
-            Cause::Shutdown(_) if exits => {}
-            Cause::Shutdown(grace) => {
+            Cause::Shutdown(_) | Cause::Replacement(_) if exits => {}
+            Cause::Shutdown(grace) | Cause::Replacement(grace) => {
+                self.is_replaced = matches!(cause, Cause::Replacement(_));
                 self.deadlines = self.deadlines.earliest(Deadlines::new(now, grace, Duration::ZERO));
                 self.exit_by(now, now + grace, out);
                 if (Stage::WindingDown..=Stage::Draining).contains(&self.stage) {
@@ -402,7 +408,7 @@ impl Departure {
             Stage::Surveying => {
                 // Not earlier: a busy runtime may have delayed the driver for longer than a short grace period.
                 if let Some(grace) = self.grace_before_rejoin() {
-                    self.deadlines = self.deadlines.earliest(Deadlines::new(now, grace, GRACE_EXTENSION));
+                    self.deadlines = self.deadlines.earliest(Deadlines::new(now, grace, ABORT_TIMEOUT));
                 }
                 self.end(Activity::Serving);
             }
@@ -442,7 +448,11 @@ impl Departure {
             Cause::Command { grace, .. } => Some(grace),
             Cause::Withdrawal(Fault::Storage) => Some(self.config.grace_without_storage),
             Cause::Withdrawal(Fault::BrokenLink) => Some(BROKEN_LINK_GRACE),
-            Cause::Shutdown(_) | Cause::ImmediateShutdown | Cause::Eviction | Cause::StorageConflict => None,
+            Cause::Shutdown(_)
+            | Cause::Replacement(_)
+            | Cause::ImmediateShutdown
+            | Cause::Eviction
+            | Cause::StorageConflict => None,
         }
     }
 
@@ -455,8 +465,8 @@ impl Departure {
             Stage::AwaitingSubscribers => deadlines.for_subscribers(now),
             Stage::WindingDown => deadlines.for_wind_down(now),
             Stage::Leaving => deadlines.for_unsubscribing(now),
-            // The directory completes this stage when it abandons the grains, unless it is stuck.
-            Stage::Draining => deadlines.abandon.max(now) + STOP_TIMEOUT,
+            // The directory completes this stage when it drops the parcels, unless it is stuck.
+            Stage::Draining => self.exit_deadline.max(now) + STOP_TIMEOUT,
             Stage::Forwarding | Stage::MovingTopics => now + deadlines.forwarding,
             Stage::HandingOverJobs | Stage::Delivering => deadlines.end,
             Stage::ReportingDeliveries => now + REPORT_TIMEOUT,
@@ -470,7 +480,7 @@ impl Departure {
     fn pending_timeouts(self) -> impl Iterator<Item = (Timestamp, Timeout)> {
         let Deadlines { cut_off, park_flushes, abort_steps, end, abandon, .. } = self.deadlines;
         let is_draining = self.stage == Stage::Draining;
-        // Only parcels get the extension. A grain that waited for its commit would keep its callers waiting.
+        // Only parcels wait longer. A grain that waited for its commit would keep its callers waiting.
         let is_extended = is_draining && end < abandon;
         let timeouts = [
             (self.stage >= Stage::Draining).then_some((abort_steps, Timeout::End(Activity::Steps))),
@@ -548,6 +558,24 @@ impl Departure {
     #[must_use]
     pub const fn next_hosts(&self) -> bool {
         self.hosts
+    }
+
+    /// Whether the shutdown is a [`Cause::Replacement`].
+    #[must_use]
+    pub const fn is_replaced(&self) -> bool {
+        self.is_replaced
+    }
+
+    /// Whether memory waits if its kind has no other host.
+    #[must_use]
+    pub fn awaits_host(&self) -> bool {
+        self.is_replaced || self.next != Some(Next::Exit)
+    }
+
+    /// The end of the grace period of a shutdown, or [`NEVER`]. Parcels wait for their owners until then.
+    #[must_use]
+    pub const fn exit_deadline(&self) -> Timestamp {
+        self.exit_deadline
     }
 
     /// The current stage.

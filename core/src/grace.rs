@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! begin              last_steps         cut_off      park_flushes        end             abandon
-//!   │  last host: jobs   │  grains drain   │  last flushes  │   fetches    │   extension    │
+//!   │  last host: jobs   │  grains drain   │  last flushes  │   fetches    │ aborted grains │
 //! ```
 //!
 //! These times are fixed when the period begins. A stage that must leave time for later ones gets a share of what
@@ -14,6 +14,9 @@ use crate::time::Timestamp;
 
 /// How long a step of a departure may wait for a part of the node, or for a peer.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long aborted grains may take to end, if the process keeps running. One that blocks its thread takes longer.
+pub const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a peer may take to say whether it shuts down too.
 pub const SURVEY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -46,15 +49,15 @@ pub struct Deadlines {
     pub(crate) abort_steps: Timestamp,
     /// All grains are stopped.
     pub end: Timestamp,
-    /// The remaining grains and parcels are given up.
+    /// The remaining grains are given up, and so are the parcels that have no owner.
     pub abandon: Timestamp,
     /// How long each stage that passes messages on may take, even after the end.
     pub(crate) forwarding: Duration,
 }
 
 impl Deadlines {
-    /// Parcels wait for their new owners for `extension` after the grace period.
-    pub(crate) fn new(now: Timestamp, grace: Duration, extension: Duration) -> Self {
+    /// Grains are abandoned `abort_timeout` after the grace period.
+    pub(crate) fn new(now: Timestamp, grace: Duration, abort_timeout: Duration) -> Self {
         let before_end = |reserve: Duration| now + (grace - reserve);
         let flush_reserve = (grace / 8).min(MAX_FLUSH_RESERVE);
         Self {
@@ -63,7 +66,7 @@ impl Deadlines {
             park_flushes: before_end(flush_reserve / 2),
             abort_steps: before_end(job_reserve(grace)),
             end: now + grace,
-            abandon: now + grace + extension,
+            abandon: now + grace + abort_timeout,
             forwarding: grace.min(STOP_TIMEOUT),
         }
     }

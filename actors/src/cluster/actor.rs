@@ -266,6 +266,7 @@ impl RootState {
 
     fn shut_down(&mut self, myself: &ActorRef<ClusterMessage>, how: Shutdown) {
         self.shutdown = Some(match how.grace {
+            Some(grace) if how.waits_for_successor => self.shutdown.unwrap_or(Cause::Replacement(grace)),
             Some(grace) => self.shutdown.unwrap_or(Cause::Shutdown(grace)),
             None => Cause::ImmediateShutdown,
         });

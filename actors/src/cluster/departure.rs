@@ -19,7 +19,7 @@ use crate::cluster::config::ClusterConfig;
 use crate::cluster::instance::{Instance, LeaveOutcome, run_stage};
 use crate::cluster::{ClusterMessage, ShutdownError, StartError};
 use crate::node::{Node, Role};
-use crate::system::admin::request::command::may_drain;
+use crate::system::admin::request::command::confirm_other_hosts;
 use crate::telemetry::event::FenceReason;
 use crate::telemetry::statistics::{Level, Note, Subject};
 
@@ -38,9 +38,11 @@ pub(super) async fn depart(root: ActorRef<ClusterMessage>, instance: Box<Instanc
         Cause::Command { grace, .. } => rejoin.after_command(instance, grace).await,
         Cause::Withdrawal(fault) => rejoin.after_withdrawal(instance, fault).await,
         Cause::Eviction if member.departure.state().exit_cause().is_none() => rejoin.after_eviction(instance).await,
-        Cause::Eviction | Cause::StorageConflict | Cause::Shutdown(_) | Cause::ImmediateShutdown => {
-            exit(instance).await
-        }
+        Cause::Eviction
+        | Cause::StorageConflict
+        | Cause::Shutdown(_)
+        | Cause::Replacement(_)
+        | Cause::ImmediateShutdown => exit(instance).await,
     }
 }
 
@@ -54,7 +56,11 @@ fn check_exit_cause(Node { departure, .. }: &Node) -> Result<(), ShutdownError> 
     let error = departure.state().exit_cause().and_then(|cause| match cause {
         Cause::Eviction => departure.fenced().cloned().map(ShutdownError::Fenced),
         Cause::StorageConflict => departure.storage_users().cloned().map(|by| ShutdownError::StorageInUse { by }),
-        Cause::Shutdown(_) | Cause::ImmediateShutdown | Cause::Command { .. } | Cause::Withdrawal(_) => None,
+        Cause::Shutdown(_)
+        | Cause::Replacement(_)
+        | Cause::ImmediateShutdown
+        | Cause::Command { .. }
+        | Cause::Withdrawal(_) => None,
     });
     error.map_or(Ok(()), Err)
 }
@@ -97,8 +103,8 @@ impl Rejoin {
         old.succeeded_by(&next.node);
         next.retain_previous(instance);
 
-        // The other hosts may have been drained concurrently.
-        if !next.node.hosts() && may_drain(next.node.view.load().topology(), &old.me).is_err() {
+        // The other hosts may have left meanwhile, or may be waiting for a successor.
+        if !next.node.hosts() && confirm_other_hosts(&next.node, &old.me).await.is_err() {
             let note = Note::new(Subject::Operators, Level::Warning, "resumed hosting", "no other host was left");
             old.telemetry.events.log.add(note);
             next.node.depart(Cause::Command { hosts: true, grace });

@@ -187,6 +187,8 @@ pub(crate) enum PlacementMessage {
     Find(ClusterIdentity, oneshot::Sender<Option<ActivationId>>),
     /// Ask the member of a grain what it is doing, and log that.
     LogTimeout(Box<TimedOutCall>),
+    /// List the kinds that have a grain or a parcel here.
+    ListOccupiedKinds(oneshot::Sender<Vec<KindName>>),
     /// Count the local activations by kind.
     Count(oneshot::Sender<BTreeMap<KindName, usize>>),
 }

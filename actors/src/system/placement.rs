@@ -7,7 +7,6 @@ mod budget;
 mod directory;
 mod pid_cache;
 mod protocol;
-mod shutdown_status;
 mod singletons;
 mod transfer;
 
@@ -15,5 +14,4 @@ pub(crate) use self::actor::PlacementActor;
 pub(crate) use self::budget::enforce_memory_budget;
 pub(crate) use self::directory::Directory;
 pub(crate) use self::pid_cache::PidCacheActor;
-pub(crate) use self::shutdown_status::ask_shutdown_status;
 pub(crate) use self::singletons::keep_singletons_active;

@@ -7,10 +7,11 @@ const SECOND: Duration = Duration::from_secs(1);
 const DRAIN: Cause = Cause::Command { hosts: false, grace: Duration::from_secs(30) };
 const SHUTDOWN: Cause = Cause::Shutdown(Duration::from_secs(8));
 
-const CAUSES: [Cause; 10] = [
+const CAUSES: [Cause; 11] = [
     SHUTDOWN,
     Cause::Shutdown(Duration::ZERO),
     Cause::Shutdown(Duration::from_secs(60)),
+    Cause::Replacement(Duration::from_secs(8)),
     Cause::ImmediateShutdown,
     DRAIN,
     Cause::Command { hosts: true, grace: SECOND },
@@ -65,7 +66,9 @@ impl Member {
         self.machine.handle(self.now, input, &mut effects);
         self.is_halted |= effects.iter().any(|effect| matches!(effect, Effect::Halt(_)));
         match input {
-            Input::Depart(Cause::Shutdown(grace)) => self.must_exit = self.must_exit.or(Some(self.now + grace)),
+            Input::Depart(Cause::Shutdown(grace) | Cause::Replacement(grace)) => {
+                self.must_exit = self.must_exit.or(Some(self.now + grace))
+            }
             Input::Depart(Cause::ImmediateShutdown) => self.must_exit = self.must_exit.or(Some(self.now)),
             _ => {}
         }
@@ -175,6 +178,7 @@ fn drain_stops_its_grains_and_waits_for_their_parcels() {
     assert_eq!(member.wait(), (30_000, vec![Effect::CutOff(Grains::All)]));
     assert!(member.machine.has_ended(Activity::Commits));
     assert_eq!(member.machine.deadlines.abandon, Timestamp::from_millis(40_000));
+    assert_eq!(member.machine.next_deadline(), NEVER);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! In a round, a last host deactivates its grains. It then *settles*, and waits until those peers have settled too,
 //! because their hooks may still call it. Such calls activate grains, which need another round.
 
-use super::{Activity, Departure, Stage};
+use super::{Departure, Stage};
 
 /// Hooks may activate each other's grains without end.
 const MAX_ROUNDS: u32 = 8;
@@ -55,7 +55,7 @@ impl Rounds {
     #[must_use]
     pub fn status(self, departure: &Departure) -> ShutdownStatus {
         match departure.stage {
-            _ if !departure.has_ended(Activity::Serving) => ShutdownStatus::Staying,
+            Stage::Serving => ShutdownStatus::Staying,
             Stage::WindingDown if self.is_settled => ShutdownStatus::Settled,
             stage if stage >= Stage::AwaitingCalls => ShutdownStatus::Settled,
             _ => ShutdownStatus::Deactivating,
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn member_is_settled_only_until_its_round_or_stage_ends() {
         let mut rounds = Rounds::default();
-        assert_eq!(rounds.status(&shutdown_at(Stage::Preparing)), ShutdownStatus::Staying);
+        assert_eq!(rounds.status(&shutdown_at(Stage::Preparing)), ShutdownStatus::Deactivating);
         rounds.settle();
         assert_eq!(rounds.status(&shutdown_at(Stage::WindingDown)), ShutdownStatus::Settled);
         assert_eq!(rounds.status(&shutdown_at(Stage::Leaving)), ShutdownStatus::Deactivating);

@@ -188,6 +188,7 @@ enum DirectoryPhase {
     Halted,
     ShuttingDown {
         deadline: Timestamp,
+        parcel_deadline: Timestamp,
         abandoned: usize,
     },
     Stopped,
@@ -222,6 +223,8 @@ pub struct Activations {
     /// Also set if a shutdown was halted, whose phase stays.
     halted_by: Option<Cause>,
     parcels: Parcels,
+    /// See [`InternalInput::SetDeadlines`].
+    awaits_host: bool,
     /// The parcels of new activations, until the driver takes them.
     resuming: BTreeMap<ActivationId, SealedParcel>,
     transfers: Transfers,
@@ -253,6 +256,7 @@ impl Activations {
             has_grace_period: false,
             halted_by: None,
             parcels: Parcels::default(),
+            awaits_host: true,
             resuming: BTreeMap::new(),
             transfers: Transfers::default(),
             arrivals: Arrivals::default(),
@@ -297,10 +301,12 @@ impl Activations {
             InternalInput::DrainFirst(kind) => self.drained_first.push(kind),
             InternalInput::PaceDrains(kind) => self.pacing.insert(kind),
             InternalInput::WindDown { grace, activations } => self.wind_down(now, grace, activations, out),
-            InternalInput::SetDeadlines { grace, limit } => {
-                if let DirectoryPhase::ShuttingDown { deadline, .. } = &mut self.phase {
+            InternalInput::SetDeadlines { grace, limit, parcel_limit, awaits_host } => {
+                if let DirectoryPhase::ShuttingDown { deadline, parcel_deadline, .. } = &mut self.phase {
                     *deadline = now + limit;
+                    *parcel_deadline = now + parcel_limit;
                 }
+                self.set_awaits_host(now, awaits_host, out);
                 self.pacing.shorten_shutdown(now, grace);
                 self.local.shorten_postponement(now, grace);
                 self.settle(now, out);

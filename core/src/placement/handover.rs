@@ -129,6 +129,8 @@ struct HandoverPeer {
     /// Its clock at its last confirmation.
     clock: ActivationEpoch,
     running: BTreeMap<u64, ActivationId>,
+    /// It has asked for a topology that this node had, and so waits for the slots that this node lists.
+    has_asked: bool,
 }
 
 impl Handover {
@@ -215,6 +217,7 @@ impl Handover {
     /// one from the same member that it replaces.
     pub(super) fn asked(&mut self, by: MemberId, request: RequestId, topology: TopologyHash) -> Option<RequestId> {
         if topology == self.hash {
+            self.record_request(by);
             return Some(request);
         }
         let earlier = self.pending_requests.insert(by, PendingConfirmation { request, topology })?;
@@ -223,10 +226,26 @@ impl Handover {
 
     /// Removes the confirmation requests that can be answered now, and those from members that are gone.
     pub(super) fn take_due_requests(&mut self) -> Vec<(MemberId, RequestId)> {
-        self.pending_requests
+        let due: Vec<_> = self
+            .pending_requests
             .extract_if(.., |by, pending| pending.topology == self.hash || !self.peers.contains_key(by))
             .map(|(by, pending)| (by, pending.request))
-            .collect()
+            .collect();
+        for (by, _) in &due {
+            self.record_request(*by);
+        }
+        due
+    }
+
+    fn record_request(&mut self, by: MemberId) {
+        if let Some(peer) = self.peers.get_mut(&by) {
+            peer.has_asked = true;
+        }
+    }
+
+    /// Whether a member has asked this node which of its grains are here.
+    pub(super) fn was_asked_by(&self, member: MemberId) -> bool {
+        self.peers.get(&member).is_some_and(|peer| peer.has_asked)
     }
 
     /// Records that an activation on another member has stopped. Returns the requests that waited for it.
@@ -296,6 +315,20 @@ impl Handover {
 
     pub(super) fn take_held(&mut self) -> Vec<Held> {
         core::mem::take(&mut self.held).into_values().flatten().collect()
+    }
+
+    /// Removes the requests that wait, and leaves the parcels.
+    pub(super) fn take_requests(&mut self) -> Vec<RequestId> {
+        let mut requests = Vec::new();
+        for (identity, all) in core::mem::take(&mut self.held) {
+            for held in all {
+                match held {
+                    Held::Request(held) => requests.push(held.request),
+                    Held::Parcel(activation) => self.hold_parcel(identity, activation),
+                }
+            }
+        }
+        requests
     }
 
     /// Selects the local identities that `receiver` has to wait for. It asks a member that stays only once, so that

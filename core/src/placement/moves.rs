@@ -15,8 +15,9 @@
 //! 6. A holder obeys a release only from the owner in its current topology. It then announces the end.
 //! 7. An owner starts the grain from its parcel as soon as the handover allows, without a caller. A cancelled move thus
 //!    resumes where it began.
-//! 8. A leaving member waits for its parcels within its grace period, and [longer](GRACE_EXTENSION) if its process
-//!    keeps running. Dropping a parcel is always safe, and is reported with its [cause](DropCause).
+//! 8. A parcel waits for its owner as long as the process lives, unless that owner has never asked for a confirmation:
+//!    it may have run the grain in another cluster. Without an owner, a parcel can wait only while some member is up,
+//!    because a leaving member admits no new host. Each drop is reported with its [cause](DropCause).
 //! 9. A move ends when the grain has started. After a failed start, the parcel parks again, and the start is retried.
 //!    A member is not ready while it fails to start grains that it has taken from a member that stays.
 //!
@@ -25,7 +26,6 @@
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use bytes::Bytes;
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId};
@@ -35,10 +35,6 @@ use crate::time::Timestamp;
 
 /// The kind by which a host advertises that it fetches and offers parcels.
 pub const MARKER: &str = "gristmill:11";
-
-/// How long after its grace period a member that drains or withdraws waits until its parcels are fetched. A new owner
-/// that is slow, or still starting, then costs no memory.
-pub const GRACE_EXTENSION: Duration = Duration::from_secs(10);
 
 /// A parcel as the directory sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]

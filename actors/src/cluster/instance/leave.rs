@@ -97,7 +97,7 @@ impl Instance {
             }
             Stage::AbortingSteps => await_last_steps(node, orphaned).await,
             Stage::AwaitingSubscribers => wait_until(|| !topics.has_messages() || !is_last_host_of_topics()).await,
-            Stage::WindingDown => LastHost { node, parts, kinds: &self.config.kinds }.wind_down(orphaned.clone()).await,
+            Stage::WindingDown => LastHost { node, parts, kinds: &self.config.kinds }.wind_down(orphaned).await,
             Stage::Leaving => {
                 parts.member_list.send(MemberListMessage::Leave);
                 parts.delivery.ask(DeliveryMessage::Close).await;

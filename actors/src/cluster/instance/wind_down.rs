@@ -1,7 +1,8 @@
 //! The first part of the shutdown of a kind's last host.
 //!
 //! Once that member is leaving, the kind cannot be called. So it deactivates its grains while it still owns them. Their
-//! calls activate other grains, which it deactivates in the next round.
+//! calls activate other grains, which it deactivates in the next round. It may then wait for a successor, because it
+//! admits no member once it is leaving.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use futures_util::{StreamExt as _, stream};
 use gristmill_core::departure::wind_down::ShutdownStatus;
 use gristmill_core::grace::{SURVEY_TIMEOUT, for_round};
 use gristmill_core::{KindName, Member};
-use gristmill_messages::ActivationId;
+use gristmill_messages::{ActivationId, logging};
 use tokio::time::{sleep, timeout};
 
 use super::wait_until;
@@ -18,9 +19,10 @@ use crate::call::reserved::{TOPIC_KIND, is_reserved_kind};
 use crate::grain::Kind;
 use crate::node::{Node, Parts, PlacementMessage, Role};
 use crate::runtime::timer::deadline_in;
-use crate::system::placement::ask_shutdown_status;
+use crate::system::shutdown_status::ask_shutdown_status;
 
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const SUCCESSOR_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The members that are asked at a time. Usually the first answer is enough.
 const MAX_STATUS_QUERIES: usize = 8;
@@ -41,7 +43,7 @@ pub(super) async fn survey_peers(node: &Node) {
     }
 }
 
-/// The kinds of this member whose other hosts, if any, all shut down too. One that has not responded is taken to stay.
+/// The kinds of this member whose other hosts, if any, all shut down too.
 pub(super) fn orphaned_kinds(node: &Node) -> Vec<KindName> {
     let peers = peers(node);
     let mut kinds = kinds_at_risk(node);
@@ -58,9 +60,22 @@ fn kinds_at_risk(node: &Node) -> Vec<KindName> {
     node.me.kinds.iter().filter(can_be_called).cloned().collect()
 }
 
+/// A peer that has not responded is taken to stay, unless this member can wait for it.
 fn keeps_hosting(node: &Node, peer: &Member, kind: &KindName) -> bool {
     let is_member = node.view.load().topology().member(peer.id).is_some();
-    is_member && peer.kinds.contains(kind.as_str()) && !node.wind_down.is_stopping_peer(peer.id)
+    let stays = match node.wind_down.status_of(peer.id) {
+        Some(status) => status == ShutdownStatus::Staying,
+        None => !node.departure.state().is_replaced(),
+    };
+    is_member && peer.kinds.contains(kind.as_str()) && stays
+}
+
+/// Returns once each of these kinds has a host that stays.
+async fn await_hosts(node: &Node, kinds: &[KindName]) {
+    while orphaned_kinds(node).iter().any(|kind| kinds.contains(kind)) {
+        sleep(SUCCESSOR_POLL_INTERVAL).await;
+        survey_peers(node).await;
+    }
 }
 
 pub(super) struct LastHost<'a> {
@@ -71,15 +86,39 @@ pub(super) struct LastHost<'a> {
 
 impl LastHost<'_> {
     /// Deactivates the grains of the `orphaned` kinds, and those that may still call them.
-    pub(super) async fn wind_down(&self, mut orphaned: Vec<KindName>) {
+    pub(super) async fn wind_down(&self, orphaned: &[KindName]) {
         let node = self.node;
         // A leaving member still serves its local kinds.
         if orphaned.iter().all(|kind| node.config.hosting.is_local(kind.as_str())) {
             return;
         }
-        orphaned.retain(|kind| kind.as_str() != TOPIC_KIND);
-        node.wind_down.close(orphaned);
+        node.wind_down.close(orphaned.iter().filter(|kind| kind.as_str() != TOPIC_KIND).cloned().collect());
 
+        // A grain that cannot store its changes ends only when it has a new owner.
+        tokio::select! {
+            biased;
+            () = self.run_rounds() => {}
+            () = await_hosts(node, orphaned), if node.departure.state().awaits_host() => return,
+        }
+        if node.departure.state().is_replaced() {
+            self.await_successor().await;
+        }
+    }
+
+    /// Waits for hosts of the closed kinds of which the rounds have left a parcel or a grain.
+    async fn await_successor(&self) {
+        let node = self.node;
+        node.wind_down.rounds().settle();
+        let mut kinds = self.parts.placement.ask(PlacementMessage::ListOccupiedKinds).await.unwrap_or_default();
+        kinds.retain(|kind| node.wind_down.is_closed(kind.as_str()) && !node.config.hosting.is_local(kind.as_str()));
+        if !kinds.is_empty() {
+            logging::info!("this member is the last host of memory that moves, and waits for a successor");
+            await_hosts(node, &kinds).await;
+        }
+    }
+
+    async fn run_rounds(&self) {
+        let node = self.node;
         let is_orphaned = |grain: &dyn ActivationHandle| node.wind_down.is_closed(&grain.identity().kind);
         let mut activations = node.activations.matching(|grain| is_orphaned(grain) || self.may_call(grain));
         loop {

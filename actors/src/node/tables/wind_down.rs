@@ -2,11 +2,11 @@
 //!
 //! Grains may, so that their last turns and hooks succeed. Other callers would keep the grains active for ever.
 
-use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, OnceLock};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use gristmill_core::KindName;
-use gristmill_core::departure::wind_down::Rounds;
+use gristmill_core::departure::wind_down::{Rounds, ShutdownStatus};
 use gristmill_messages::MemberId;
 
 use crate::call::Running;
@@ -38,8 +38,10 @@ impl InternalCaller {
 #[derive(Default)]
 pub(crate) struct WindDown {
     closed_kinds: OnceLock<Vec<KindName>>,
-    /// The other members that are known to shut down. It grows only while this one does.
-    stopping_peers: Mutex<BTreeSet<MemberId>>,
+    /// What this member has last heard from the others. It grows only during a departure.
+    peers: Mutex<BTreeMap<MemberId, ShutdownStatus>>,
+    /// Each command to drain holds a clone while it is checked.
+    drain_intents: Arc<()>,
     rounds: Mutex<Rounds>,
 }
 
@@ -65,11 +67,24 @@ impl WindDown {
         }
     }
 
-    pub(crate) fn add_stopping_peer(&self, member: MemberId) {
-        lock(&self.stopping_peers).insert(member);
+    pub(crate) fn record_peer(&self, member: MemberId, status: ShutdownStatus) {
+        lock(&self.peers).insert(member, status);
+    }
+
+    pub(crate) fn status_of(&self, member: MemberId) -> Option<ShutdownStatus> {
+        lock(&self.peers).get(&member).copied()
     }
 
     pub(crate) fn is_stopping_peer(&self, member: MemberId) -> bool {
-        lock(&self.stopping_peers).contains(&member)
+        self.status_of(member).is_some_and(|status| status != ShutdownStatus::Staying)
+    }
+
+    /// Until the result is dropped, no peer relies on this member to stay.
+    pub(crate) fn intend_to_drain(&self) -> Arc<()> {
+        Arc::clone(&self.drain_intents)
+    }
+
+    pub(crate) fn intends_to_drain(&self) -> bool {
+        Arc::strong_count(&self.drain_intents) > 1
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gristmill_core::placement::moves::GRACE_EXTENSION;
+use gristmill_core::grace::ABORT_TIMEOUT;
 use gristmill_core::{Address, Member};
 use gristmill_messages::{ClusterIdentity, MemberId};
 use tokio::time::{sleep, timeout};
@@ -114,7 +114,7 @@ impl Operator {
         Self { reason: reason.into(), ..self }
     }
 
-    /// How long the grains of a drained member may take to deactivate. Default 30 s. The member waits up to 10 s longer
+    /// How long the grains of a drained member may take to deactivate. Default 30 s. The member then waits
     /// until the new owners have fetched the memory that moves.
     #[must_use]
     pub fn grace(self, grace: Duration) -> Self {
@@ -208,7 +208,7 @@ impl Operator {
             }
         };
         let join_timeout = self.cluster.current_node().config.timing.membership.join_timeout;
-        let limit = self.grace.saturating_add(GRACE_EXTENSION + join_timeout * 3);
+        let limit = self.grace.saturating_add(ABORT_TIMEOUT + join_timeout * 3);
         timeout(limit, rejoined).await.map_err(|_| OperatorError::NotBack(limit))
     }
 

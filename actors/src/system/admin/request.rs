@@ -154,7 +154,7 @@ async fn answer(node: &Arc<Node>, AdminRequest { client, body }: AdminRequest) -
         AdminRequestBody::Grain(grain) => response.grain = Some(grain_report::report(node, &grain).await),
         AdminRequestBody::Status(grain) => response.status = Some(grain_report::describe_status(node, &grain).await),
         AdminRequestBody::Command(OperatorCommand { action: None, .. }) => return Err(ReportError::OlderVersion),
-        AdminRequestBody::Command(command) => response.refusal = command.execute(node).err(),
+        AdminRequestBody::Command(command) => response.refusal = command.execute(node).await.err(),
     }
     Ok(response)
 }

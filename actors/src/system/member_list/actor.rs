@@ -454,7 +454,8 @@ impl MemberListState {
         let last = Arc::clone(node.view.load().topology());
         let updated = self.membership.topology_after(&last, node.clock.now());
 
-        if node.config.storage.is_some()
+        // Parcels that wait for a successor must not start on one that has served their grains meanwhile.
+        if (node.config.storage.is_some() || node.departure.state().is_replaced())
             && let Some(parts) = node.parts()
         {
             let topology = updated.as_ref().map_or(&last, |updated| &updated.topology);

@@ -20,8 +20,8 @@ use crate::system::admin::request::AdminRequest;
 use crate::system::admin::timeouts::log_timeout;
 use crate::system::placement::Directory;
 use crate::system::placement::protocol::{DrainQuery, DrainRequest};
-use crate::system::placement::shutdown_status::answer_shutdown_status;
 use crate::system::placement::transfer::FetchRequest;
+use crate::system::shutdown_status::answer_shutdown_status;
 
 /// The longest time for which an expiry entry may outlive its activation.
 const MAX_EXPIRY_DELAY: Duration = Duration::from_secs(60);
@@ -96,6 +96,7 @@ impl Actor for PlacementActor {
             PlacementMessage::DeadlinesChanged => set_deadlines(node, directory),
             PlacementMessage::Find(grain, reply) => _ = reply.send(directory.find(&grain)),
             PlacementMessage::LogTimeout(call) => log_timeout(node, *call),
+            PlacementMessage::ListOccupiedKinds(reply) => drop(reply.send(directory.occupied_kinds())),
             PlacementMessage::Count(reply) => drop(reply.send(directory.counts())),
         }
         Ok(())
@@ -141,8 +142,15 @@ fn remaining_grace(node: &Node) -> Duration {
 }
 
 fn set_deadlines(node: &Arc<Node>, directory: &Directory) {
-    let limit = node.departure.state().deadlines().abandon.since(node.clock.now());
-    directory.step(node, InternalInput::SetDeadlines { grace: remaining_grace(node), limit });
+    let departure = node.departure.state();
+    let now = node.clock.now();
+    let deadlines = InternalInput::SetDeadlines {
+        grace: remaining_grace(node),
+        limit: departure.deadlines().abandon.since(now),
+        parcel_limit: departure.exit_deadline().since(now),
+        awaits_host: departure.awaits_host(),
+    };
+    directory.step(node, deadlines);
 }
 
 fn receive(node: &Arc<Node>, directory: &Directory, request: PeerRequest) {

@@ -310,6 +310,10 @@ impl Directory {
         started.map(|(kind, count)| (kind.clone(), count)).collect()
     }
 
+    pub(super) fn occupied_kinds(&self) -> Vec<KindName> {
+        self.lock().iter().flat_map(|inner| inner.activations.occupied_kinds()).map(KindName::from).collect()
+    }
+
     fn lock(&self) -> MutexGuard<'_, Option<DirectoryState>> {
         lock(&self.inner)
     }

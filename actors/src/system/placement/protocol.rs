@@ -7,6 +7,7 @@ use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberI
 
 use crate::call::schema::placement::Stopped;
 pub(super) use crate::call::schema::placement::{Deactivations, DrainRequest, DrainResponse};
+use crate::system::shutdown_status::STATUS_QUERY;
 
 /// The end of an activation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,12 +24,9 @@ pub(super) enum DrainQuery {
 }
 
 impl DrainRequest {
-    /// No activation has this id. Version 0.1.3 answers like a member that stays.
-    pub(super) const SHUTDOWN_STATUS: Self = Self { activation: u64::MAX };
-
     /// `None` if it is malformed.
     pub(super) fn read(self) -> Option<DrainQuery> {
-        if self == Self::SHUTDOWN_STATUS {
+        if self == STATUS_QUERY {
             return Some(DrainQuery::ShutdownStatus);
         }
         self.activation.try_into().ok().map(DrainQuery::Expedite)

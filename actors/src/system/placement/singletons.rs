@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gristmill_core::Member;
+use gristmill_core::departure::Activity;
 use gristmill_core::singleton::SingletonBackoff;
 use gristmill_messages::ClusterIdentity;
 use tokio::sync::Notify;
@@ -33,7 +34,7 @@ pub(crate) async fn keep_singletons_active(node: Arc<Node>) {
         Singleton { node: &node, grain: Arc::new(grain.clone()), ended }.keep_active()
     };
     let singletons: Vec<_> = node.singletons.iter().map(keep_active).collect();
-    join_all(singletons).await;
+    node.departure.during(Activity::Serving, join_all(singletons)).await;
 }
 
 struct Singleton<'a> {

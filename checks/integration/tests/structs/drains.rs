@@ -95,8 +95,19 @@ async fn begin_slow_drain(kind: Kind, prepare: impl AsyncFnOnce(&TestCluster)) -
 #[tokio::test(start_paused = true)]
 async fn shutdown_during_a_drain_reports_memory_that_has_not_moved() {
     let mut cluster = begin_slow_drain(Kind::of::<Guest>(), async |_| {}).await;
-    sleep(SECOND / 2).await;
+    sleep(SECOND).await;
     assert_eq!(cluster.shutdown(1).await, Err(ShutdownError::CutOff { grains: 1 }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn drain_keeps_memory_long_after_its_grace_period() {
+    let cluster = begin_slow_drain(Kind::of::<Guest>(), async |_| {}).await;
+    let metrics = || cluster.member(1).context().metrics().unwrap();
+    sleep(15 * SECOND).await;
+    assert_eq!(metrics().parked_states, 1);
+    cluster.heal();
+    becomes(async || metrics().parked_states, 0).await;
+    assert_eq!(metrics().lost_moved_states, 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,6 +3,7 @@
 mod arrival;
 mod interleavings;
 mod lobby;
+mod successors;
 
 use std::num::NonZeroU32;
 use std::sync::Arc;

@@ -4,6 +4,7 @@ mod crowds;
 mod failures;
 mod grains;
 mod last_host;
+mod singletons;
 
 use std::sync::Arc;
 use std::time::Duration;

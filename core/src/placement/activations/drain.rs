@@ -192,6 +192,9 @@ impl Activations {
         activations: Vec<ActivationId>,
         out: &mut ActivationsOut,
     ) {
+        if !self.has_grace_period {
+            answer(self.handover.take_requests(), &Err(Unresolved::ShuttingDown), out);
+        }
         self.begin_grace_period(now, grace);
         for activation in self.in_drain_order(activations) {
             // Hooks get the same reason as on a member that leaves first.
@@ -209,7 +212,7 @@ impl Activations {
         if self.phase == DirectoryPhase::Serving && self.handover.clock.has_started() {
             self.local.postpone_drain(now, grace);
         }
-        self.phase = DirectoryPhase::ShuttingDown { deadline: now + grace, abandoned: 0 };
+        self.phase = DirectoryPhase::ShuttingDown { deadline: now + grace, parcel_deadline: now + grace, abandoned: 0 };
         let held = self.handover.take_held();
         self.release(held, out);
         self.begin_grace_period(now, grace);
@@ -236,19 +239,28 @@ impl Activations {
         }
     }
 
-    pub(super) fn wake(&mut self, now: Timestamp, out: &mut ActivationsOut) {
-        if let DirectoryPhase::ShuttingDown { deadline, abandoned } = &mut self.phase
-            && *deadline <= now
-        {
-            // Stop and abandon the remaining grains.
-            self.local.end_postponement();
-            *abandoned = self.table.len();
-            self.drop_parcels(Cause::Abandoned.drop_cause(), out);
-            for activation in self.table.activations() {
-                out.effect(Effect::Stop(activation).into());
-                self.remove(now, activation, Ok(DeactivationReason::Unresponsive), out);
-            }
+    /// Gives up the grains and parcels for which a shutdown has no time left.
+    fn abandon_overdue(&mut self, now: Timestamp, out: &mut ActivationsOut) {
+        let DirectoryPhase::ShuttingDown { deadline, parcel_deadline, mut abandoned } = self.phase else { return };
+        if now < deadline {
+            return;
         }
+        self.local.end_postponement();
+        self.set_awaits_host(now, false, out);
+        if parcel_deadline <= now {
+            abandoned += self.parked();
+            self.drop_parcels(Cause::Abandoned.drop_cause(), out);
+        }
+        for activation in self.table.activations_where(|slot| !slot.is_parked()) {
+            abandoned += 1;
+            out.effect(Effect::Stop(activation).into());
+            self.remove(now, activation, Ok(DeactivationReason::Unresponsive), out);
+        }
+        self.phase = DirectoryPhase::ShuttingDown { deadline: parcel_deadline, parcel_deadline, abandoned };
+    }
+
+    pub(super) fn wake(&mut self, now: Timestamp, out: &mut ActivationsOut) {
+        self.abandon_overdue(now, out);
         while let Some(&(deadline, activation)) = self.draining.first()
             && deadline <= now
         {

@@ -33,7 +33,8 @@ pub enum InternalInput {
     DrainFirst(KindName),
     /// Limits how many grains of a kind drain at a time, because their `on_deactivate` may use a slow store.
     PaceDrains(KindName),
-    /// Drains activations ahead of an [`Input::ShutDown`], while the node still serves requests.
+    /// Drains activations ahead of an [`Input::ShutDown`], while the node still serves requests. The first such input
+    /// refuses those that wait for the handover, whose grains would start too late for their hooks.
     WindDown {
         /// The grace period, which replaces the drain timeouts. Only that of the first such input counts.
         grace: Duration,
@@ -44,8 +45,12 @@ pub enum InternalInput {
     SetDeadlines {
         /// What is left of the grace period. It can only make the drains faster.
         grace: Duration,
-        /// The time after which a shutdown abandons the grains and parcels.
+        /// The time after which a shutdown abandons the grains, and the parcels without an owner.
         limit: Duration,
+        /// The time after which it drops the other parcels.
+        parcel_limit: Duration,
+        /// Whether parcels without an owner wait at all. They do until the first such input.
+        awaits_host: bool,
     },
     /// A caller or an operator deactivates a grain, which may be hung. It gets at most the default drain timeout, also
     /// if it is already draining.

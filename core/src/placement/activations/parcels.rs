@@ -9,8 +9,8 @@ use gristmill_messages::{ActivationId, MemberId};
 use crate::placement::moves::SealedParcel;
 use crate::time::Timestamp;
 
-/// How long an owner may release none of its parcels. Dropping them sooner would gain nothing, because an owner that
-/// cannot fetch cannot complete the handover either. But one that already ran the grain in a split brain never fetches.
+/// How long parcels wait for an owner that does not ask for them. One that has run their grains in a split brain never
+/// does, and they must not return as an older state.
 pub(super) const RELEASE_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Default)]
@@ -88,18 +88,14 @@ impl Parcels {
         queue.flat_map(|all| all.intersection(&self.awaited).chain(all.difference(&self.awaited))).copied()
     }
 
-    pub(super) fn restart_timeout(&mut self, now: Timestamp, owner: MemberId) {
-        if let Some(queue) = self.outgoing.get_mut(&owner) {
-            queue.expires_at = now + RELEASE_TIMEOUT;
-        }
-    }
-
     /// Flushes do not expire. Their commits are conditional, so they do no harm once they are outdated.
-    pub(super) fn take_expired(&mut self, now: Timestamp) -> Vec<ActivationId> {
+    pub(super) fn take_expired(&mut self, now: Timestamp, has_asked: impl Fn(MemberId) -> bool) -> Vec<ActivationId> {
         let mut expired = Vec::new();
-        for queue in self.outgoing.values_mut().filter(|queue| queue.expires_at <= now) {
+        for (owner, queue) in self.outgoing.iter_mut().filter(|(_, queue)| queue.expires_at <= now) {
             queue.expires_at = now + RELEASE_TIMEOUT;
-            expired.extend(&queue.activations);
+            if !has_asked(*owner) {
+                expired.extend(&queue.activations);
+            }
         }
         expired.retain(|activation| self.get(*activation).is_some_and(|parcel| !parcel.has_flush));
         expired

@@ -1,5 +1,6 @@
 //! The life of a parked slot: rules 1, 7 and 8 of [moves](crate::placement::moves).
 
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use core::time::Duration;
 
@@ -29,6 +30,13 @@ impl Activations {
     #[must_use]
     pub fn parked(&self) -> usize {
         self.parcels.len()
+    }
+
+    /// The kinds that have a grain or a parcel here. This scans all slots.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn occupied_kinds(&self) -> BTreeSet<&str> {
+        self.table.iter().map(|slot| self.table.kind_name(slot)).collect()
     }
 
     pub(super) fn park(
@@ -101,7 +109,19 @@ impl Activations {
             Some(owner) if owner.id == self.me => self.parcels.retry_at(now + delay, activation),
             Some(owner) if owner.kinds.contains(MARKER) => self.parcels.keep_for(now, owner.id, activation),
             Some(_) => self.drop_parcel(activation, DropCause::OlderOwner, out),
+            None if self.may_get_host() => {}
             None => self.drop_parcel(activation, DropCause::NoOwner, out),
+        }
+    }
+
+    /// Without a member that is up, a new host would wait for this node to leave, or form another cluster.
+    fn may_get_host(&self) -> bool {
+        self.awaits_host && !self.rendezvous.topology().members().is_empty()
+    }
+
+    pub(super) fn set_awaits_host(&mut self, now: Timestamp, awaits_host: bool, out: &mut ActivationsOut) {
+        if core::mem::replace(&mut self.awaits_host, awaits_host) && !awaits_host {
+            self.reroute_parcels(now, out);
         }
     }
 
@@ -175,7 +195,7 @@ impl Activations {
     }
 
     pub(super) fn wake_parcels(&mut self, now: Timestamp, out: &mut ActivationsOut) {
-        for activation in self.parcels.take_expired(now) {
+        for activation in self.parcels.take_expired(now, |owner| self.handover.was_asked_by(owner)) {
             self.drop_parcel(activation, DropCause::NotFetched, out);
         }
         while let Some(activation) = self.parcels.take_due_retry(now) {

@@ -8,6 +8,7 @@ use gristmill_messages::ClusterIdentity;
 
 use crate::call::reserved::{TOPIC_KIND, is_reserved_kind};
 use crate::node::{Node, Role};
+use crate::system::shutdown_status::find_stopping_peers;
 use crate::telemetry::event::{ClusterEvent, Operation};
 use crate::telemetry::statistics::truncated;
 
@@ -43,7 +44,7 @@ pub(crate) struct CommandRefusal {
 
 impl OperatorCommand {
     /// Starts the command, or refuses it.
-    pub(super) fn execute(self, node: &Arc<Node>) -> Result<(), CommandRefusal> {
+    pub(super) async fn execute(self, node: &Arc<Node>) -> Result<(), CommandRefusal> {
         let parts = node.parts().ok_or_else(CommandRefusal::default)?;
         if node.role != Role::Member || node.departure.has_stopped_serving() {
             return Err(CommandRefusal::default());
@@ -58,8 +59,9 @@ impl OperatorCommand {
                 parts.directory.deactivate(node, &grain);
             }
             CommandAction::Host(hosts) => {
+                let _intent = (!hosts).then(|| node.wind_down.intend_to_drain());
                 if !hosts {
-                    may_drain(node.view.load().topology(), &node.me)?;
+                    confirm_other_hosts(node, &node.me).await?;
                 }
                 record(if hosts { Operation::Host } else { Operation::Drain });
                 node.depart(Cause::Command { hosts, grace: Duration::from_millis(self.grace) });
@@ -67,6 +69,14 @@ impl OperatorCommand {
         }
         Ok(())
     }
+}
+
+/// Like [`may_drain`], without the members that answer that they are about to leave.
+pub(crate) async fn confirm_other_hosts(node: &Node, member: &Member) -> Result<(), CommandRefusal> {
+    let stopping = find_stopping_peers(node, member).await;
+    let view = node.view.load();
+    let staying = view.topology().members().iter().filter(|it| !stopping.contains(&it.id)).cloned().collect();
+    may_drain(&Topology::new(view.topology().version(), staying, Vec::new()), member)
 }
 
 /// Refuses if no other member could host this member's grains or topics.

@@ -192,9 +192,14 @@ fn end_of_a_shutdown_can_be_postponed_and_advanced() {
     let mut node = DirectoryNode::losing(1);
     let grace = Duration::from_secs(1);
     node.output(Input::ShutDown(grace));
-    node.output(InternalInput::SetDeadlines { grace, limit: 10 * grace });
+    node.output(InternalInput::SetDeadlines { grace, limit: 10 * grace, parcel_limit: 10 * grace, awaits_host: false });
     assert_eq!(node.elapse(2_000), []);
-    node.output(InternalInput::SetDeadlines { grace: Duration::ZERO, limit: grace });
+    node.output(InternalInput::SetDeadlines {
+        grace: Duration::ZERO,
+        limit: grace,
+        parcel_limit: grace,
+        awaits_host: false,
+    });
     assert_eq!(node.elapse(1_000), [stop(1)]);
     assert_eq!(node.activations.stop_cause(), Cause::Abandoned);
 }

@@ -7,6 +7,7 @@ use crate::placement::activations::transfer::LONG_POLL;
 use crate::placement::moves::{DropCause, FetchQuery, FetchReply, MARKER};
 
 const OWNER: MemberId = MemberId::new(2);
+const GRACE: Duration = Duration::from_secs(8);
 const LEASE: Duration = Duration::from_secs(5);
 
 impl DirectoryNode {
@@ -43,9 +44,21 @@ impl DirectoryNode {
         self.output(InternalInput::FetchRequested(query))
     }
 
+    fn leaves(&mut self, parcel_limit: Duration, awaits_host: bool) -> Output {
+        self.output(Input::ShutDown(GRACE));
+        self.output(InternalInput::SetDeadlines { grace: GRACE, limit: GRACE, parcel_limit, awaits_host })
+    }
+
+    fn sees_only(&mut self, version: u64, id: MemberId, kind: &str) -> Output {
+        let member = Member::new(id, "other:7", [kind.into(), MARKER.into()]);
+        let topology = Topology::new(TopologyVersion::new(version), vec![member], vec![]);
+        self.output(Input::TopologyChanged(Arc::new(Rendezvous::new(Arc::new(topology)))))
+    }
+
     fn waits(&mut self, duration: Duration) -> Output {
         self.now = self.now + duration;
         let mut out = Outbox::new();
+        self.activations.wake(self.now, &mut out);
         self.activations.wake_parcels(self.now, &mut out);
         self.activations.settle(self.now, &mut out);
         Output::of(out)
@@ -95,13 +108,42 @@ fn holder_that_has_stalled_refuses_the_fetch() {
 }
 
 #[test]
-fn memory_expires_only_without_any_release() {
+fn memory_expires_if_its_owner_never_asks() {
     let mut node = DirectoryNode::holding();
     assert_eq!(node.waits(RELEASE_TIMEOUT / 2).events, []);
-    node.is_fetched(&[1]);
-    assert_eq!(node.waits(RELEASE_TIMEOUT / 2).events, []);
-    assert_eq!(node.waits(RELEASE_TIMEOUT / 2).events, [dropped(2, DropCause::NotFetched)]);
+    assert_eq!(node.waits(RELEASE_TIMEOUT / 2).events, [1, 2].map(|id| dropped(id, DropCause::NotFetched)));
     assert_eq!(offered(&node.is_fetched(&[])), [3]);
+}
+
+#[test]
+fn parcels_wait_for_their_owner_until_the_process_ends() {
+    let mut node = DirectoryNode::holding();
+    let topology = node.activations.topology();
+    node.output(Input::ConfirmationRequested(RequestId::new(9), OWNER, topology, ActivationEpoch::default()));
+    node.leaves(Duration::MAX, true);
+    assert_eq!(node.waits(10 * RELEASE_TIMEOUT).events, []);
+    node.leaves(GRACE, false);
+    assert_eq!(node.waits(GRACE).events[..3], [1, 2, 3].map(|id| dropped(id, DropCause::GracePeriod)));
+}
+
+#[test]
+fn parcels_wait_for_a_host_that_a_member_can_admit() {
+    let mut node = DirectoryNode::holding();
+    node.sees_only(3, MemberId::new(3), "other");
+    node.leaves(Duration::MAX, true);
+    node.sees_only(4, OWNER, KIND);
+    assert_eq!(offered(&node.is_fetched(&[])), [1, 2]);
+}
+
+#[test]
+fn wait_for_a_host_is_optional_and_bounded() {
+    for awaits_host in [false, true] {
+        let mut node = DirectoryNode::holding();
+        node.sees_only(3, MemberId::new(3), "other");
+        let at_once = node.leaves(Duration::MAX, awaits_host);
+        let output = if awaits_host { node.waits(GRACE) } else { at_once };
+        assert_eq!(output.events[..3], [1, 2, 3].map(|id| dropped(id, DropCause::NoOwner)));
+    }
 }
 
 #[test]

@@ -33,6 +33,8 @@ enum Status {
 
 struct Node {
     status: Status,
+    /// False for a drained member.
+    hosts: bool,
     has_lease: bool,
     directory: Activations,
     view: BTreeMap<usize, Status>,
@@ -69,7 +71,7 @@ impl History {
     /// Returns how often a grain has started from a parcel.
     pub(super) fn run(seed: u64) -> u64 {
         let mut history = Self { seed, ..Self::default() };
-        history.join(None);
+        history.join(None, true);
         for _ in 0..CHANGES {
             for _ in 0..3 {
                 history.use_grains();
@@ -79,6 +81,11 @@ impl History {
             history.change_membership();
         }
         history.is_settling = true;
+        if !history.nodes.iter().any(|it| it.hosts && it.status == Status::Up) {
+            // Longer than a parcel waits for an owner that does not ask.
+            history.run_for(6 * SETTLING_TIME);
+            history.join(history.nodes.iter().position(|it| it.status == Status::Up), true);
+        }
         history.run_for(SETTLING_TIME);
         assert!(history.oracles.iter().all(Oracle::has_resumed), "seed {seed}: a grain does not resume");
         assert!(history.nodes.iter().all(|it| it.status != Status::Leaving), "seed {seed}: a member cannot leave");
@@ -121,7 +128,9 @@ impl History {
         if !alive.iter().all(knows_another) || self.random(2) == 0 {
             if alive.len() < MAX_MEMBERS {
                 let contact = serving[self.random(serving.len())];
-                self.join(Some(contact));
+                // In some histories, only drained members remain for a while.
+                let hosts = self.seed % 5 < 3 || self.random(2) == 0;
+                self.join(Some(contact), hosts);
             }
         } else if self.nodes[member].status == Status::Up && self.random(2) == 0 {
             self.set_status(member, Status::Leaving);
@@ -132,11 +141,12 @@ impl History {
         }
     }
 
-    fn join(&mut self, contact: Option<usize>) {
+    fn join(&mut self, contact: Option<usize>, hosts: bool) {
         let member = self.nodes.len();
         let config = Config { drain_timeout: NEVER, ..Config::lan() };
         self.nodes.push(Node {
             status: Status::Up,
+            hosts,
             has_lease: true,
             directory: Activations::new(config, self.id(member), NEVER),
             view: contact.map(|contact| self.nodes[contact].view.clone()).unwrap_or_default(),
@@ -184,7 +194,8 @@ impl History {
         node.version += 1;
 
         let Node { view, version, .. } = &self.nodes[member];
-        let record = |number| Member::new(self.id(number), format!("{number}:7"), [KIND.into(), MARKER.into()]);
+        let kind = |number: usize| if self.nodes[number].hosts { KIND } else { "drained" };
+        let record = |number| Member::new(self.id(number), format!("{number}:7"), [kind(number).into(), MARKER.into()]);
         let with = |status| view.keys().copied().filter(|it| view[it] == status).map(record).collect();
         let topology = Topology::new(TopologyVersion::new(*version), with(Status::Up), Vec::new());
         let rendezvous = Rendezvous::new(Arc::new(topology.with_leaving(with(Status::Leaving))));
@@ -291,6 +302,8 @@ impl History {
         match event {
             InternalEvent::ParcelDropped { identity, cause, .. } => {
                 assert_eq!(cause, DropCause::NoOwner, "seed {}, {identity}", self.seed);
+                let is_any_up = self.nodes[member].view.values().any(|status| *status == Status::Up);
+                assert!(!is_any_up, "seed {}, {identity}: a host could still join", self.seed);
                 self.oracles[identity.identity.parse::<usize>().unwrap()].must_survive = false;
             }
             InternalEvent::Public(Event::Drained(_)) => self.set_status(member, Status::Gone),
