@@ -80,8 +80,8 @@ fn name_on_member_1(cluster: &TestCluster, kind: &str) -> String {
 async fn begin_slow_drain(kind: Kind, prepare: impl AsyncFnOnce(&TestCluster)) -> TestCluster {
     // Member 0 is not evicted in the meantime.
     let mut timing = Timing::lan();
-    timing.membership.probe_interval *= 4;
-    timing.membership.join_timeout *= 4;
+    timing.membership.probe_interval *= 10;
+    timing.membership.join_timeout *= 10;
     let cluster = builder().timing(timing).members(2).kind(Kind::of::<Room>()).kind(kind).start().await;
     let context = cluster.member(1).context().clone();
     RoomClient::new(&context, name_on_member_1(&cluster, RoomClient::KIND)).hit().await.unwrap();

@@ -150,8 +150,9 @@ fn changes_that_cannot_be_stored_wait_for_a_successor() {
             }
             Ok(())
         });
-        let (_, new) = tokio::join!(replace(&old), after(2 * SECOND, start(site.config("x"))));
+        let (time, new) = tokio::join!(replace(&old), after(2 * SECOND, start(site.config("x"))));
         assert_count(&new, 2).await;
+        assert!(time < 10 * SECOND, "{time:?}");
     });
 }
 
