@@ -67,11 +67,12 @@ async fn serve() -> Result<(), Box<dyn std::error::Error>> {
         _ = terminated.recv() => return Ok(()),
     };
 
-    tokio::select! {
-        _ = terminated.recv() => {} // the container is being stopped
-        _ = ctrl_c() => {}
-        _ = cluster.ended() => {} // the member stopped on its own, for example after an eviction
-    }
+    let graceful = Shutdown::graceful(Duration::from_secs(17));
+    let shutdown = tokio::select! {
+        _ = terminated.recv() => graceful.wait_for_successor(), // the container is being stopped
+        _ = ctrl_c() => graceful,
+        _ = cluster.ended() => graceful, // the member stopped on its own, as after an eviction
+    };
     // Other members take over the grains. After an eviction this returns an error, so the container is restarted.
-    Ok(cluster.shutdown(Shutdown::graceful(Duration::from_secs(8))).await?)
+    Ok(cluster.shutdown(shutdown).await?)
 }

@@ -50,5 +50,5 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         ended = cluster.ended() => ended?,
         _ = terminate.recv() => {}
     }
-    Ok(cluster.shutdown(Shutdown::graceful(Duration::from_secs(8))).await?)
+    Ok(cluster.shutdown(Shutdown::graceful(Duration::from_secs(17)).wait_for_successor()).await?)
 }
