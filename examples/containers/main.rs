@@ -64,7 +64,8 @@ async fn client() -> Result<(), Failure> {
     let start = |port: u16| {
         let mut member = Command::new(std::env::current_exe()?);
         member.arg("member").env("LISTEN", format!("127.0.0.1:{port}")).env("SEEDS", seeds.join(","));
-        member.kill_on_drop(true).spawn()
+        // The faults below are meant for members that host grains.
+        member.env("WARM_UP_SECONDS", "0").kill_on_drop(true).spawn()
     };
     let mut members = Vec::new();
     for port in ports {

@@ -39,11 +39,13 @@ async fn serve() -> Result<(), Box<dyn std::error::Error>> {
     #[cfg(windows)]
     let mut terminated = tokio::signal::windows::ctrl_shutdown()?;
     let variable = |name, default: &str| env::var(name).unwrap_or_else(|_| default.into());
+    let warm_up = variable("WARM_UP_SECONDS", "10").parse().map_err(|_| "WARM_UP_SECONDS must be a whole number")?;
 
     let mut config = ClusterConfig::builder("shop")
         .listen(variable("LISTEN", "127.0.0.1:7711"))
         .seeds([variable("SEEDS", "")]) // without seeds, it forms its own cluster
         .health_checks(variable("HEALTH", "")) // the address that serves /livez and /readyz
+        .warm_up(Duration::from_secs(warm_up)) // an early crash loses no grain of the other members
         .kind(Kind::of::<Account>());
     let secret = variable("SECRET", ""); // required for an address other than localhost
     if !secret.is_empty() {

@@ -14,6 +14,7 @@ spec:
   replicas: 3
   selector: { matchLabels: { app: shop } }
   strategy: { rollingUpdate: { maxUnavailable: 0, maxSurge: 1 } }
+  minReadySeconds: 15   # a pod that cannot start its grains fails its readiness probe within this time
   template:
     metadata: { labels: { app: shop } }
     spec:

@@ -15,6 +15,7 @@ spec:
   replicas: 3
   selector: { matchLabels: { app: shop } }
   podManagementPolicy: Parallel    # start all pods of a new cluster at once
+  minReadySeconds: 15   # a pod that cannot start its grains fails its readiness probe within this time
   template:
     metadata: { labels: { app: shop } }
     spec:

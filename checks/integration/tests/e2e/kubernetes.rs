@@ -85,6 +85,7 @@ impl<'a> Platform<'a> {
         let mut command = self.lab.on(host, "unshare");
         command.args(["--uts", "sh", "-c", r#"hostname "$0" && mount --bind "$1" /etc/hosts && shift && exec "$@""#]);
         command.arg(name).arg(&self.names).arg(PROGRAM).envs(self.manifest.environment());
+        command.env("WARM_UP_SECONDS", "1");
         (host, command)
     }
 

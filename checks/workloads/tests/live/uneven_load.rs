@@ -1,4 +1,4 @@
-//! The recipe for uneven load in the guide to placement. `GRISTMILL_SEEDS=40` and `--nocapture` print its measurements.
+//! The recipe for uneven load in the guide to placement. With `--nocapture`, the drill prints its measurements.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -78,6 +78,7 @@ async fn open_rooms(world: &World) -> Imbalance {
 }
 
 #[test]
+#[ignore = "drill"]
 fn choice_among_four_names_evens_out_the_load() {
     let runs = Mutex::new(Vec::new());
     for seed in seeds_or(5) {

@@ -29,6 +29,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .health_checks(variable("HEALTH").unwrap_or_default())
         .storage(storage.connect().await?)
         .witness()
+        .warm_up(Duration::from_secs(10)) // an early crash affects no grain of the other members
         .kind(accounts)
         .kind(orders);
     if let Ok(limit) = variable("MEMORY_LIMIT") {

@@ -21,6 +21,9 @@ const MANIFESTS: [Manifest; 3] = [
 /// How long a shutdown may take beyond its grace period; see "Shutdown" in deploying.md.
 const EXIT_SECONDS: i64 = 7;
 
+/// The time that the manifests allow until the first grains have reached a new member.
+const HANDOVER_SECONDS: i64 = 5;
+
 struct Manifest {
     text: &'static str,
     /// The programs that the book deploys with it.
@@ -126,6 +129,19 @@ fn the_hook_and_the_shutdown_end_before_the_kill() {
             let (_, rest) = program.split_once("Shutdown::graceful(Duration::from_secs(").unwrap();
             let grace: i64 = rest.split_once(')').unwrap().0.parse().unwrap();
             assert!(delay + grace + EXIT_SECONDS < pod["terminationGracePeriodSeconds"].as_i64().unwrap());
+        }
+    }
+}
+
+#[test]
+fn a_rollout_notices_a_bad_pod_before_it_continues() {
+    for manifest in MANIFESTS {
+        assert!(manifest.programs.iter().all(|program| program.contains(".warm_up(")));
+        let probe = &manifest.pod()["containers"][0]["readinessProbe"];
+        let detection = probe["periodSeconds"].as_i64().unwrap() * probe["failureThreshold"].as_i64().unwrap_or(3);
+        assert!(HANDOVER_SECONDS + detection < manifest.workload()["minReadySeconds"].as_i64().unwrap());
+        if let Some(deployment) = manifest.spec("Deployment") {
+            assert_eq!(deployment["strategy"]["rollingUpdate"]["maxUnavailable"].as_i64(), Some(0));
         }
     }
 }
