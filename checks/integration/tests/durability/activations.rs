@@ -5,7 +5,7 @@ use std::fmt;
 use std::ops::Range;
 
 use crate::diary::{Line, Source};
-use crate::trace::{Event, Reason, Record, Status};
+use crate::trace::{self, Event, Reason, Record, Status};
 
 pub(crate) struct Activation<'a> {
     pub(crate) grain: &'a str,
@@ -35,8 +35,10 @@ pub(crate) enum End {
     Pending,
     /// Its process was killed while it was active.
     Killed,
-    /// Its member was evicted, fenced itself or withdrew while it was active.
+    /// Its member was evicted or fenced itself while it was active.
     Left,
+    /// Its member withdrew while it was active. That may cut it off, but its unsaved changes move on.
+    Withdrawn,
     /// It has ended on a member in good standing.
     Reported(Reason),
 }
@@ -85,7 +87,7 @@ impl<'a> Activation<'a> {
 
     /// Whether it was stopped without time to flush, or to fence a commit in flight.
     pub(crate) const fn is_cut_off(&self) -> bool {
-        matches!(self.end, End::Killed | End::Left | End::Reported(Reason::Forced))
+        matches!(self.end, End::Killed | End::Left | End::Withdrawn | End::Reported(Reason::Forced))
     }
 
     /// The first and the last status of each other process, from its first turn on.
@@ -97,19 +99,15 @@ impl<'a> Activation<'a> {
         processes.into_values()
     }
 
-    /// Whether another member that ran at this record of `later` was killed, or left, before the grain's next turn.
+    /// Whether another member that ran at this record of `later` was killed or evicted before the grain's next turn.
     fn loses_other_member(&self, index: usize) -> bool {
         let (before, after) = self.later.split_at(index);
         let is_turn = |it: &Record| matches!(&it.event, Event::Turn { grain, .. } if grain == self.grain);
         let from_next_turn = &after[after.iter().position(is_turn).unwrap_or(after.len())..];
-        let is_gone_in = |records: &[Record], other: &Status| {
-            let is_replaced = |it: &Status| it.has_left || it.member != other.member;
-            records.iter().any(|it| it.status.address == other.address && is_replaced(&it.status))
-        };
         let latest = BTreeMap::from_iter(before.iter().map(|it| (&it.status.address, &it.status)));
         latest.into_values().filter(|other| other.process != self.before.process && !other.has_left).any(|other| {
             let runs_on = from_next_turn.iter().any(|it| it.status.member == other.member && !it.status.has_left);
-            !runs_on && is_gone_in(after, other)
+            !runs_on && trace::is_killed_or_evicted(self.later, other)
         })
     }
 
@@ -139,8 +137,13 @@ impl<'a> Activation<'a> {
             }
         }
         if rejoined.is_some() {
-            self.end = End::Left;
+            self.end = if trace::is_killed_or_evicted(later, self.before) { End::Left } else { End::Withdrawn };
             self.after = rejoined;
+            let is_own = |it: &Record| matches!(&it.event, Event::Turn { grain, line, .. } if grain == self.grain && line.epoch == self.epoch);
+            let last_turn = later.iter().rposition(is_own).unwrap();
+            let withdrawal = later.iter().position(|it| it.status.process == *process && it.status.has_withdrawn);
+            self.is_receiver_cut_off = self.end == End::Withdrawn
+                && withdrawal.is_some_and(|index| self.loses_other_member(index.max(last_turn + 1)));
         } else if is_killed {
             self.end = End::Killed;
         }

@@ -69,6 +69,7 @@ pub(crate) struct Names {
     pub(crate) counters: Vec<String>,
     pub(crate) wallets: Vec<String>,
     pub(crate) diaries: Vec<String>,
+    pub(crate) boards: Vec<String>,
 }
 
 impl Operation {
@@ -124,7 +125,13 @@ impl Names {
 
     pub(crate) fn of_round(round: u32) -> Self {
         let names = |kind, count| (0..count).map(|index| format!("{}{round:04}-{kind}{index}", Self::PREFIX)).collect();
-        Self { accounts: names('a', 8), counters: names('c', 8), wallets: names('w', 8), diaries: names('d', 10) }
+        Self {
+            accounts: names('a', 8),
+            counters: names('c', 8),
+            wallets: names('w', 8),
+            diaries: names('d', 10),
+            boards: names('b', 8),
+        }
     }
 
     /// The grains that have a journal.

@@ -1,6 +1,6 @@
 //! End-to-end durability test: member processes on PostgreSQL, under process and network faults. By default there are
 //! two with the witness, as the guide recommends. They run struct grains, jobs, a durable topic, trait grains,
-//! write-behind changes and hooks. `bank` tests atomic calls with the same members and faults.
+//! write-behind changes, movable grains and hooks. `bank` tests atomic calls with the same members and faults.
 //!
 //! ```text
 //!  workload ──calls──► members ──► proxy ──► PostgreSQL
@@ -24,6 +24,7 @@
 mod activations;
 mod backup;
 mod bank;
+mod board;
 mod database;
 mod diary;
 mod grains;
@@ -106,9 +107,10 @@ async fn run(settings: Settings) {
             Instant::now() >= if may_end { end } else { end + MAX_EXTENSION }
         };
         let [load, processes, network, crashes, writes] = [(); 5].map(|()| Xoshiro256PlusPlus::from_rng(&mut seeds));
-        let (mut operations, diary_operations, (), (), (), backup) = tokio::join!(
+        let (mut operations, diary_operations, (), (), (), (), backup) = tokio::join!(
             workload::run(&client, &names, settings.rate, load, is_over),
             workload::run_diaries(&client, &names, settings.rate, writes, is_over),
+            board::run(&client, &names, is_over),
             nemesis.run(&proxy, processes, is_over),
             proxy.inject(proxy::Plan { subjects: &Subject::MIXED, pause: 200..900 }, network, is_over),
             workers::inject(&database.target, &tally, crashes, is_over),

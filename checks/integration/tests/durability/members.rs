@@ -16,7 +16,7 @@ use tracing_subscriber::fmt::format::Writer;
 use crate::history::Time;
 use crate::trace::{self, Event};
 use crate::wallet::Wallet;
-use crate::{diary, grains};
+use crate::{board, diary, grains};
 
 const URL_FILE: &str = "url";
 /// Exists on Citus. Each member that starts appends a byte.
@@ -110,7 +110,11 @@ async fn cluster(layout: Layout) -> ProcessCluster {
         }
         // A busy machine can cause evictions that the nemesis did not plan; the member must come back by itself.
         let config = (layout.add_storage)(config, storage).on_eviction(OnEviction::Rejoin).kind(Kind::of::<Wallet>());
-        grains::kinds().into_iter().chain(diary::kinds()).fold(config, |config, kind| config.kind(kind))
+        grains::kinds()
+            .into_iter()
+            .chain(diary::kinds())
+            .chain([board::kind()])
+            .fold(config, |config, kind| config.kind(kind))
     };
     ProcessCluster::start_with(layout.members, configure, async |cluster, _| trace::record(&cluster, Event::Status))
         .await

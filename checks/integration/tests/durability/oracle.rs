@@ -2,6 +2,7 @@
 //! on state, activations, transactions, reads, jobs and topics in docs/semantics/.
 
 mod answers;
+mod boards;
 mod calls;
 mod diaries;
 mod jobs;
@@ -53,6 +54,10 @@ pub(crate) enum Check {
     /// A running process counts each activation that loses changes. It also counts each `on_deactivate` that is
     /// skipped, or is not stored before the next activation.
     Counted,
+    /// A movable grain starts from its default only if the member that held it was killed or evicted.
+    Reset,
+    /// Otherwise it continues from its latest state.
+    OlderState,
     /// No call, due time, attempt marker, record of a job, message of a topic or activation of a diary remains.
     Drained,
 }
@@ -76,6 +81,8 @@ pub(crate) struct Verdict {
     pub(crate) counted_losses: usize,
     /// Likewise for those whose `on_deactivate` failed or was skipped.
     pub(crate) counted_hook_failures: usize,
+    /// How often a movable grain has continued on another member.
+    pub(crate) moved_states: usize,
 }
 
 pub(crate) fn check(history: &History, snapshot: &Snapshot) -> Verdict {
@@ -92,6 +99,7 @@ pub(crate) fn check(history: &History, snapshot: &Snapshot) -> Verdict {
     topics::check_delivery(history, snapshot, &mut verdict);
     topics::check_order(snapshot, &mut verdict);
     diaries::check(history, snapshot, &mut verdict);
+    boards::check(&snapshot.trace, &mut verdict);
     calls::check_drained(snapshot, &mut verdict);
     verdict.violations.sort_by_key(|violation| violation.check);
     verdict

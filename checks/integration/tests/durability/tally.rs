@@ -45,6 +45,7 @@ const REQUIRED_WORK: &[&str] = &[
     "losses_by_kill",
     "counted_losses",
     "counted_hook_failures",
+    "moved_states",
 ];
 
 const REQUIRED_FAULTS: &[Fault] = &[
@@ -283,6 +284,7 @@ impl Tally {
         self.add("losses_by_kill", verdict.losses_by_kill);
         self.add("counted_losses", verdict.counted_losses);
         self.add("counted_hook_failures", verdict.counted_hook_failures);
+        self.add("moved_states", verdict.moved_states);
         self.add("violations", verdict.violations.len());
     }
 

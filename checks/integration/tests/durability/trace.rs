@@ -1,5 +1,5 @@
-//! The members' record of the turns and activations of diaries. It is one file, which outlives a killed member and
-//! orders the records of all processes without a clock.
+//! The members' record of the turns and activations of diaries and boards. It is one file, which outlives a killed
+//! member and orders the records of all processes without a clock.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -31,6 +31,8 @@ pub(crate) struct Record {
 pub(crate) enum Event {
     /// A hook or a change runs, on a state that ends with the line `previous`.
     Turn { grain: String, line: Line, previous: Option<Line> },
+    /// A turn of a board replaces the number `previous`.
+    Mark { grain: String, number: u64, previous: Option<u64> },
     /// The activation has ended. A member that is fenced may not report that.
     Ended { grain: String, epoch: u64, reason: Reason },
     /// The process has started, or its status has changed.
@@ -52,6 +54,8 @@ pub(crate) struct Status {
     pub(crate) member: String,
     /// The member was evicted, has fenced itself or has withdrawn. The process will rejoin under another id.
     pub(crate) has_left: bool,
+    /// It has left by a withdrawal, in which it hands its grains over.
+    pub(crate) has_withdrawn: bool,
     pub(crate) lost_unsaved_states: u64,
     pub(crate) failed_deactivations: u64,
 }
@@ -78,10 +82,28 @@ pub(crate) fn read() -> Vec<Record> {
 /// Whether one of the latest records is a write-behind change on this member, which a fault would probably lose.
 pub(crate) fn is_writing_behind(member: MemberId) -> bool {
     let text = fs::read_to_string(path()).unwrap();
-    let mut latest = text.lines().rev().take(LATEST_RECORDS).filter_map(|line| serde_json::from_str(line).ok());
+    let records = text.lines().rev().filter_map(|line| serde_json::from_str::<Record>(line).ok());
+    let mut latest = records.filter(|it| !matches!(it.event, Event::Mark { .. })).take(LATEST_RECORDS);
     latest.any(|Record { event, status }| {
         status.member == member.to_string() && matches!(event, Event::Turn { line, .. } if line.is_behind())
     })
+}
+
+/// Whether the member of this status ends in any other way than by a withdrawal. An eviction may be too brief for a
+/// record, so another id at its address counts too.
+pub(crate) fn is_killed_or_evicted(trace: &[Record], member: &Status) -> bool {
+    let statuses = trace.iter().map(|record| &record.status).filter(|it| it.address == member.address);
+    let mut has_withdrawn = false;
+    for status in statuses.skip_while(|it| it.member != member.member) {
+        has_withdrawn |= status.has_withdrawn;
+        if status.member != member.member {
+            return status.process != member.process || !has_withdrawn;
+        }
+        if status.has_left && !status.has_withdrawn {
+            return true;
+        }
+    }
+    false
 }
 
 pub(crate) fn clear() {
@@ -93,7 +115,7 @@ async fn observe(cluster: ClusterContext, mut events: EventStream) {
     loop {
         match timeout(POLL_INTERVAL, events.next()).await {
             Ok(Some(ClusterEvent::ActivationTerminated { identity, member, epoch, reason, .. }))
-                if identity.kind == "diary" && member == cluster.id() =>
+                if matches!(&*identity.kind, "diary" | "board") && member == cluster.id() =>
             {
                 let reason = match reason {
                     DeactivationReason::Unresponsive => Reason::Forced,
@@ -117,7 +139,8 @@ async fn observe(cluster: ClusterContext, mut events: EventStream) {
 
 fn status(cluster: &ClusterContext) -> Status {
     // In this order, a concurrent rejoin cannot make the old member look healthy.
-    let has_left = !matches!(cluster.health(), Ok(()) | Err(Unhealthy::Isolated(_)));
+    let health = cluster.health();
+    let has_left = !matches!(health, Ok(()) | Err(Unhealthy::Isolated(_)));
     let member = cluster.id().to_string();
     let metrics = cluster.metrics().unwrap();
     Status {
@@ -125,6 +148,7 @@ fn status(cluster: &ClusterContext) -> Status {
         process: process::id(),
         member,
         has_left,
+        has_withdrawn: matches!(health, Err(Unhealthy::Withdrawn(_))),
         lost_unsaved_states: metrics.lost_unsaved_states,
         failed_deactivations: metrics.failed_deactivations,
     }

@@ -115,7 +115,8 @@ impl<'a> Evidence<'a> {
     /// Returns whether the activation has lost acknowledged changes.
     fn check_loss(&self, activation: &Activation<'_>, verdict: &mut Verdict) -> bool {
         let Some(lost) = activation.lines().find(|line| self.is_lost(line)) else { return false };
-        if !activation.is_cut_off() && !activation.is_receiver_cut_off && !self.may_be_overtaken(activation) {
+        let is_hit = activation.is_cut_off() && activation.end != End::Withdrawn;
+        if !is_hit && !activation.is_receiver_cut_off && !self.may_be_overtaken(activation) {
             verdict.report(Check::Loss, self.name, format!("{lost:?} is lost without a cause: {activation}"));
         }
         true

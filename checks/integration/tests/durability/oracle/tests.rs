@@ -1,5 +1,6 @@
 //! Each test damages a correct round in one way, and expects exactly the checks that cover the damage.
 
+mod boards;
 mod diaries;
 mod jobs;
 mod topics;

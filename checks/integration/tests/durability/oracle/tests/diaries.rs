@@ -122,6 +122,12 @@ impl Play {
         self.record(Event::Status)
     }
 
+    fn withdraw(&mut self) -> &mut Self {
+        self.status.has_withdrawn = true;
+        self.leave().status.has_withdrawn = false;
+        self
+    }
+
     fn rejoin(&mut self) -> &mut Self {
         self.status.member.push('+');
         self.status.has_left = false;
@@ -194,6 +200,15 @@ fn loss_needs_a_listed_cause() {
         .count_hook()
         .end(Reason::Other)
         .fails(&[Loss, Deactivation]);
+}
+
+#[test]
+fn withdrawal_excuses_no_loss() {
+    Play::new(QUIET).withdraw().flush().count_hook().rejoin().passes();
+    Play::new(QUIET).withdraw().count_loss().count_hook().rejoin().fails(&[Loss]);
+    Play::new(QUIET).withdraw().leave().count_loss().count_hook().rejoin().passes();
+    Play::new(QUIET).withdraw().kill().passes();
+    Play::new(QUIET).elsewhere(|other| other).withdraw().elsewhere(Play::kill).rejoin().passes();
 }
 
 #[test]
