@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill::ClusterConfigBuilder;
+use gristmill::{ClusterConfigBuilder, Shutdown};
 
 use super::fault::{Action, FaultKind};
 use super::handle::World;
@@ -85,6 +85,12 @@ impl WorldBuilder {
     /// [`only_rolling_restarts`](Self::only_rolling_restarts).
     pub fn crashing_version(mut self) -> Self {
         self.0.deploys.push(Action::CrashLoop);
+        self
+    }
+
+    /// How a restart or a deploy stops each member; default: gracefully within 8 s, without waiting for a successor.
+    pub const fn shutdown(mut self, shutdown: Shutdown) -> Self {
+        self.0.shutdown = shutdown;
         self
     }
 

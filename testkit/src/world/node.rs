@@ -1,10 +1,9 @@
 //! The program of a simulated process. It follows the templates in `docs/guide/nodes.md`.
 
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use gristmill::monitoring::{ClusterEvent, EventStream};
-use gristmill::{ClusterActor, ClusterConfig, ClusterConfigBuilder, ClusterContext, ConfigError, Kind, Shutdown};
+use gristmill::{ClusterActor, ClusterConfig, ClusterConfigBuilder, ClusterContext, ConfigError, Kind};
 use tokio::sync::Notify;
 
 use super::history::Event;
@@ -13,8 +12,6 @@ use super::settings::Settings;
 use super::socket::SimulatedNetwork;
 use super::state::{CreateKinds, Shared};
 use super::storage::SimulatedStorage;
-
-const GRACE_PERIOD: Duration = Duration::from_secs(8);
 
 /// What a member's process shares with its supervisor.
 #[derive(Debug, Default)]
@@ -69,7 +66,7 @@ impl Node {
             result = cluster.ended() => result,
             () = control.terminate.notified() => {
                 self.shared.lock().note("begins a graceful shutdown");
-                cluster.shutdown(Shutdown::graceful(GRACE_PERIOD)).await
+                cluster.shutdown(self.settings.shutdown).await
             }
         };
         match result {

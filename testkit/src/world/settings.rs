@@ -1,10 +1,13 @@
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
-use gristmill::ClusterConfigBuilder;
 use gristmill::storage::{GrainStorage, MemoryStorage};
+use gristmill::{ClusterConfigBuilder, Shutdown};
 
 use super::fault::{Action, FaultKind};
+
+const GRACE_PERIOD: Duration = Duration::from_secs(8);
 
 type Configure = dyn Fn(ClusterConfigBuilder) -> ClusterConfigBuilder + Send + Sync;
 
@@ -20,6 +23,7 @@ pub(super) struct Settings {
     pub(super) deploys: Vec<Action>,
     pub(super) has_database: bool,
     pub(super) has_witness: bool,
+    pub(super) shutdown: Shutdown,
     #[cfg(feature = "sqlite")]
     pub(super) scripts: Vec<String>,
     pub(super) configure: Vec<Arc<Configure>>,
@@ -49,6 +53,7 @@ impl Default for Settings {
             deploys: Vec::new(),
             has_database: true,
             has_witness: true,
+            shutdown: Shutdown::graceful(GRACE_PERIOD),
             #[cfg(feature = "sqlite")]
             scripts: Vec::new(),
             configure: Vec::new(),

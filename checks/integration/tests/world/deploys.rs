@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use gristmill::Kind;
+use gristmill::{Kind, Shutdown};
 use gristmill_testkit::internal::{Action, Event, Fault, Host, Internals as _, Version, run_once, search};
 use gristmill_testkit::{FaultKind, World, WorldBuilder};
 
@@ -73,6 +73,27 @@ fn crash_loop_stops_no_other_member() {
 fn finds_that_a_crashing_version_resets_grains() {
     let report = failure(only_a_crashing_version(), matches_keep_their_scores);
     assert_in_order(&report, &["an extra member is deployed", "receives its moved state", "member-1 crashes"]);
+}
+
+#[test]
+fn warm_up_protects_grains_from_a_crashing_version() {
+    only_a_crashing_version()
+        .configure(|config| config.warm_up(Duration::from_secs(2)))
+        .simulate(matches_keep_their_scores);
+}
+
+#[test]
+fn last_host_can_wait_for_its_replacement() {
+    let shutdown = Shutdown::graceful(Duration::from_secs(8));
+    for (shutdown, score) in [(shutdown, 0), (shutdown.wait_for_successor(), 1)] {
+        run_once(World::builder().shutdown(shutdown), 0, async |world| {
+            let game = MatchClient::new(&world.start(2, [Kind::of::<Match>()]).await, "final");
+            game.hit().await.unwrap();
+            world.inject(Fault::new(Action::ReplaceAll, 0, Duration::from_secs(2)));
+            world.settle().await;
+            assert_eq!(game.score().await, Ok(score));
+        });
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ mod transit;
 use gristmill_testkit::internal::Internals as _;
 use tokio::time::sleep;
 
-pub(crate) use self::transit::{MAX_TRANSIT, lacks_a_host};
+pub(crate) use self::transit::{MAX_TRANSIT, lacks_a_host, lacks_a_host_that_joined};
 use crate::caller::{Caller, Mode, TIMEOUT};
 use crate::change::Grain;
 use crate::feature::{Feature, operation};

@@ -1,9 +1,10 @@
 //! The clusters on which the workload runs.
 
 use std::num::NonZeroUsize;
+use std::time::Duration;
 
-use gristmill::Kind;
 use gristmill::OnEviction::{self, Rejoin, Stop};
+use gristmill::{Kind, Shutdown};
 use gristmill_testkit::internal::with_limited_database;
 use gristmill_testkit::{World, WorldBuilder};
 
@@ -16,16 +17,26 @@ const TABLES: &str = "CREATE TABLE seats (seat INTEGER PRIMARY KEY, execution IN
 /// Room for about three of the stored grains.
 const SMALL_BUDGET: Option<usize> = Some(14_000);
 
+/// Longer than a member of a crash loop runs.
+const WARM_UP: Duration = Duration::from_millis(1_500);
+
+const GRACE_PERIOD: Duration = Duration::from_secs(8);
+
 /// A seed selects one by its remainder.
 pub(crate) const SETUPS: [Setup; 9] = [
-    Setup { singleton: Some(Grain::Session), ..Setup::new(3, Witness, Stop) },
-    Setup { database: Sqlite, singleton: Some(Grain::Room), ..Setup::new(2, Witness, Rejoin) },
+    Setup { singleton: Some(Grain::Session), waits_for_successor: true, ..Setup::new(3, Witness, Stop) },
+    Setup { database: Sqlite, singleton: Some(Grain::Room), warm_up: WARM_UP, ..Setup::new(2, Witness, Rejoin) },
     Setup { limit: NonZeroUsize::new(2), has_long_faults: true, ..Setup::new(3, Majority, Rejoin) },
     Setup { limit: NonZeroUsize::new(1), has_long_faults: true, ..Setup::new(2, Witness, Stop) },
-    Setup { has_long_faults: true, ..Setup::new(3, Witness, Rejoin) },
-    Setup { database: Sqlite, ..Setup::new(1, Witness, Stop) },
+    Setup { has_long_faults: true, warm_up: WARM_UP, waits_for_successor: true, ..Setup::new(3, Witness, Rejoin) },
+    Setup { database: Sqlite, waits_for_successor: true, ..Setup::new(1, Witness, Stop) },
     Setup { singleton: Some(Grain::Relay), ..Setup::new(4, Witness, Rejoin) },
-    Setup { singleton: Some(Grain::Till), ..Setup::new(3, Majority, Stop) },
+    Setup {
+        singleton: Some(Grain::Till),
+        warm_up: WARM_UP,
+        waits_for_successor: true,
+        ..Setup::new(3, Majority, Stop)
+    },
     Setup { limit: NonZeroUsize::new(2), memory_budget: SMALL_BUDGET, ..Setup::new(2, Witness, Rejoin) },
 ];
 
@@ -40,6 +51,8 @@ pub(crate) struct Setup {
     pub(crate) singleton: Option<Grain>,
     memory_budget: Option<usize>,
     pub(crate) has_long_faults: bool,
+    pub(crate) warm_up: Duration,
+    pub(crate) waits_for_successor: bool,
 }
 
 /// What decides which members continue after a failure.
@@ -66,6 +79,8 @@ impl Setup {
             singleton: None,
             memory_budget: None,
             has_long_faults: false,
+            warm_up: Duration::ZERO,
+            waits_for_successor: false,
         }
     }
 
@@ -81,7 +96,11 @@ impl Setup {
     }
 
     pub(crate) fn builder(self) -> WorldBuilder {
-        let mut builder = World::builder().configure(move |config| config.on_eviction(self.on_eviction));
+        let mut builder =
+            World::builder().configure(move |config| config.on_eviction(self.on_eviction).warm_up(self.warm_up));
+        if self.waits_for_successor {
+            builder = builder.shutdown(Shutdown::graceful(GRACE_PERIOD).wait_for_successor());
+        }
         if self.membership == Majority {
             builder = builder.without_witness();
         }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill::ClusterContext;
+use gristmill::monitoring::Unhealthy;
 use tokio::task::JoinHandle;
 
 use super::clock::Clock;
@@ -66,6 +67,10 @@ impl Member {
     /// The context of its node, if that has started and is not being terminated.
     pub(super) fn context(&self) -> Option<&ClusterContext> {
         self.current.as_ref().filter(|current| !current.is_terminating)?.control.context.get()
+    }
+
+    pub(super) fn has_warmed_up(&self) -> bool {
+        self.context().is_some_and(|context| !matches!(context.health(), Err(Unhealthy::WarmingUp)))
     }
 
     pub(super) fn start_process(&mut self, settings: Arc<Settings>, seed: u64, program: Program) {

@@ -149,7 +149,7 @@ impl Supervisor {
             }
             Step::Sleep(duration) => return now >= self.last_step + duration,
             Step::AwaitStart(mut hosts) => return hosts.all(|host| self.member(host).context().is_some()),
-            Step::AwaitReady(mut hosts) => return hosts.all(|host| self.member(host).context().is_some()),
+            Step::AwaitReady(mut hosts) => return hosts.all(|host| self.member(host).has_warmed_up()),
             Step::AwaitExit(mut hosts) => return hosts.all(|host| self.member(host).process().is_none()),
         }
         true

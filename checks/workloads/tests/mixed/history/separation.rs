@@ -43,6 +43,14 @@ impl History {
         is_cut && (self.setup.membership == Membership::Majority || faults().any(|fault| cuts_database(&fault)))
     }
 
+    /// Whether a host has reason to doubt that its cluster was the only one to use the database.
+    pub(crate) fn may_suspect_another_cluster(&self, host: Host, period: &Range<Moment>) -> bool {
+        let faults = || self.faults_during(period);
+        let has_stalled = faults().any(|fault| fault.action == Action::Stall && hosts_of(&fault).contains(&host));
+        has_stalled && faults().any(|fault| cuts_database(&fault))
+            || faults().any(|fault| self.may_be_evicted(Host::Member(fault.member), period))
+    }
+
     /// Whether a member was unresponsive, so that others may have had to wait for it.
     pub(crate) fn has_silent_member(&self, period: &Range<Moment>) -> bool {
         self.faults_during(period).any(|fault| silences(&fault) || is_crash(&fault))

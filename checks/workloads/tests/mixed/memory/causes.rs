@@ -27,6 +27,8 @@ pub(super) enum Cause {
     Eviction,
     /// Another activation has served the grain meanwhile.
     Replaced,
+    /// Only for a grain whose state does not move.
+    Discard,
     Deletion,
     /// Not for a movable grain.
     OtherWriter,
@@ -75,6 +77,7 @@ pub(super) fn cause(history: &History, activation: &Activation) -> Option<Cause>
         _ if !is_movable && end.has_other_writer() => Cause::OtherWriter,
         _ if activation.grain == Grain::Tracker => return end.cause_in_transit(),
         None | Some("aborted") if activation.grain == Grain::Room => return end.cause_in_transit(),
+        Some("discarded" | "stopped") if !is_movable && end.is_discarded() => Cause::Discard,
         None | Some("aborted") if end.may_time_out() => Cause::Timeout,
         _ => return None,
     };
@@ -121,6 +124,16 @@ impl End<'_> {
         let mut rivals =
             others.filter(|it| grain != Grain::Batcher && it.turns.iter().any(|it| self.life.contains(it)));
         rivals.any(|rival| [process, rival.process].iter().any(|it| self.history.may_be_evicted(it.host, &self.life)))
+    }
+
+    /// A discard gives up a commit in doubt, which is reported as a stop.
+    fn is_discarded(&self) -> bool {
+        let process = self.activation.process;
+        let period = self.life.start..self.history.moment_at(self.life.end.time + EVENT_LAG);
+        self.history.events_of(process).filter(|event| period.contains(&event.at)).any(|event| {
+            matches!(event.value, Event::Cluster(ClusterEvent::ActivationsDiscarded { .. }))
+                && self.history.may_suspect_another_cluster(process.host, &(event.at..event.at))
+        })
     }
 
     fn is_idle(&self) -> bool {

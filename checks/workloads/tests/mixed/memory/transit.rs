@@ -17,7 +17,7 @@ use crate::recorder::Moment;
 pub(crate) const MAX_TRANSIT: Duration = Duration::from_secs(2);
 
 /// The part of its grace period of 8 s for which a process must have tried to pass a state on.
-const MIN_WAIT: Duration = Duration::from_secs(6);
+const MIN_WAIT: Duration = Duration::from_millis(5_500);
 
 /// What has happened to the process that held the state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,7 +71,13 @@ fn cause_on(history: &History, holder: ProcessId, period: &Range<Moment>) -> Opt
 
     let shutdown = history.shutdown_of(holder).filter(|shutdown| shutdown.start < period.end)?;
     let has_waited = shutdown.end.time >= shutdown.start.time + MIN_WAIT;
-    if lacks_a_host(history, &shutdown) {
+    let last_chance = history.moment_at(shutdown.start.time + MIN_WAIT)..shutdown.end;
+    let lacks_a_successor = if history.setup.waits_for_successor {
+        has_waited && lacks_a_host(history, &last_chance)
+    } else {
+        lacks_a_host(history, &shutdown)
+    };
+    if lacks_a_successor {
         Some(TransitCause::NoSuccessor)
     } else {
         (has_waited && history.has_silent_member(&shutdown)).then_some(TransitCause::UnreachableSuccessor)
@@ -80,6 +86,11 @@ fn cause_on(history: &History, holder: ProcessId, period: &Range<Moment>) -> Opt
 
 /// Whether all members are down, drained or leaving at some moment of a period.
 pub(crate) fn lacks_a_host(history: &History, period: &Range<Moment>) -> bool {
+    lacks_a_host_that_joined(history, period.end, period)
+}
+
+/// Like [`lacks_a_host`], but ignores the members that join after `by`.
+pub(crate) fn lacks_a_host_that_joined(history: &History, by: Moment, period: &Range<Moment>) -> bool {
     use ClusterEvent::{Fenced, MemberQuarantined, MemberStatusChanged};
 
     let mut hosts = BTreeMap::new();
@@ -87,7 +98,7 @@ pub(crate) fn lacks_a_host(history: &History, period: &Range<Moment>) -> bool {
         if hosts.is_empty() && event.at >= period.start {
             return true;
         }
-        if let Some(new) = started_member(&event.value).filter(|new| is_host(history, *new)) {
+        if let Some(new) = started_member(&event.value).filter(|new| event.at < by && is_host(history, *new)) {
             hosts.insert(event.process, new);
         }
         match &event.value {
@@ -104,11 +115,11 @@ pub(crate) fn lacks_a_host(history: &History, period: &Range<Moment>) -> bool {
     hosts.is_empty()
 }
 
-/// A member hosts all kinds of the workload, or none.
+/// A member hosts all kinds of the workload, or none. It has none yet in its warm-up.
 fn is_host(history: &History, id: MemberId) -> bool {
-    let member = history.events.iter().find_map(|event| match &event.value {
+    let mut entries = history.events.iter().filter_map(|event| match &event.value {
         Event::Cluster(ClusterEvent::TopologyUpdated(update)) => update.topology.member(id),
         _ => None,
     });
-    member.is_some_and(|member| member.kinds.iter().any(|kind| kind.as_str() == "room"))
+    entries.any(|member| member.kinds.iter().any(|kind| kind.as_str() == "room"))
 }

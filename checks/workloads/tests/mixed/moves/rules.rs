@@ -2,17 +2,19 @@
 
 use std::time::Duration;
 
+use crate::change::Grain;
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::grains::movable::{Closed, Opened, StartFailed};
 use crate::grains::room::RoomTick;
 use crate::history::{History, Succession};
-use crate::memory::{MAX_TRANSIT, lacks_a_host};
+use crate::memory::{MAX_TRANSIT, lacks_a_host, lacks_a_host_that_joined};
 
 pub(super) const RULES: &[Rule] = rules![
     grain_never_starts_from_an_older_state,
     only_a_move_keeps_memory,
     moved_grain_resumes_without_a_caller,
     timers_move_with_their_state,
+    member_takes_no_grain_in_its_warm_up,
 ];
 
 /// A tick waits for the turns ahead of it.
@@ -97,6 +99,21 @@ fn timers_move_with_their_state(history: &History) -> Verdict {
             }
             let is_disturbed = !new.activation.contains(period.end) || history.has_failures(&period);
             ensure!(is_disturbed, "{timer:?} does not tick after {:?}", new.opened);
+        }
+    }
+    Ok(())
+}
+
+/// Otherwise a version that crashes would take memory with it.
+fn member_takes_no_grain_in_its_warm_up(history: &History) -> Verdict {
+    let warm_up = history.setup.warm_up;
+    for activation in history.activations.iter().filter(|it| Grain::MOVABLE.contains(&it.grain)) {
+        let start = history.events_of(activation.process).next().unwrap().at;
+        let period = start..activation.began;
+        if period.end.time + history.clock_offset(&period) < start.time + warm_up {
+            let warm = history.moment_at(start.time.saturating_sub(warm_up));
+            let is_needed = lacks_a_host_that_joined(history, warm, &period) || history.has_silent_member(&period);
+            ensure!(is_needed, "{activation:?} begins in a process that has started at {start:?}");
         }
     }
     Ok(())
