@@ -7,6 +7,7 @@ mod grains;
 mod last_host;
 mod last_steps;
 mod next_host;
+mod singletons;
 
 use std::sync::Arc;
 use std::time::Duration;
