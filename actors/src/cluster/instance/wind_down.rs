@@ -70,9 +70,13 @@ fn keeps_hosting(node: &Node, peer: &Member, kind: &KindName) -> bool {
     is_member && peer.kinds.contains(kind.as_str()) && stays
 }
 
+fn is_any_orphaned(node: &Node, kinds: &[KindName]) -> bool {
+    orphaned_kinds(node).iter().any(|kind| kinds.contains(kind))
+}
+
 /// Returns once each of these kinds has a host that stays.
 async fn await_hosts(node: &Node, kinds: &[KindName]) {
-    while orphaned_kinds(node).iter().any(|kind| kinds.contains(kind)) {
+    while is_any_orphaned(node, kinds) {
         sleep(SUCCESSOR_POLL_INTERVAL).await;
         survey_peers(node).await;
     }
@@ -100,9 +104,7 @@ impl LastHost<'_> {
             () = self.run_rounds() => {}
             () = await_hosts(node, orphaned), if node.departure.state().awaits_host() => return,
         }
-        if node.departure.state().is_replaced() {
-            self.await_successor().await;
-        }
+        self.await_successor().await;
     }
 
     /// Waits for hosts of the closed kinds of which the rounds have left a parcel or a grain.
@@ -111,10 +113,24 @@ impl LastHost<'_> {
         node.wind_down.rounds().settle();
         let mut kinds = self.parts.placement.ask(PlacementMessage::ListOccupiedKinds).await.unwrap_or_default();
         kinds.retain(|kind| node.wind_down.is_closed(kind.as_str()) && !node.config.hosting.is_local(kind.as_str()));
-        if !kinds.is_empty() {
+        if kinds.is_empty() {
+            return;
+        }
+        if node.departure.state().is_replaced() {
             logging::info!("this member is the last host of memory that moves, and waits for a successor");
             await_hosts(node, &kinds).await;
+        } else if peers(node).iter().any(|peer| !node.wind_down.is_stopping_peer(peer.id)) {
+            // A member in its warm-up announces its kinds once it is asked. It may have joined after the first survey.
+            let announced = async {
+                survey_peers(node).await;
+                wait_until(|| !is_any_orphaned(node, &kinds)).await;
+            };
+            drop(timeout(self.time_for_round().min(SURVEY_TIMEOUT), announced).await);
         }
+    }
+
+    fn time_for_round(&self) -> Duration {
+        for_round(self.node.departure.state().next_deadline().since(self.node.clock.now()))
     }
 
     async fn run_rounds(&self) {
@@ -122,8 +138,7 @@ impl LastHost<'_> {
         let is_orphaned = |grain: &dyn ActivationHandle| node.wind_down.is_closed(&grain.identity().kind);
         let mut activations = node.activations.matching(|grain| is_orphaned(grain) || self.may_call(grain));
         loop {
-            let share = for_round(node.departure.state().next_deadline().since(node.clock.now()));
-            let is_complete = timeout(share, self.run_round(&mut activations)).await.is_ok();
+            let is_complete = timeout(self.time_for_round(), self.run_round(&mut activations)).await.is_ok();
 
             activations.extend(node.activations.matching(is_orphaned));
             activations.sort_unstable();

@@ -199,6 +199,23 @@ async fn shutdown_of_the_last_host_ends_the_warm_up() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn member_that_joins_in_a_shutdown_gets_the_rooms() {
+    for site in Site::both() {
+        let config = |host| site.config(host).kind(Kind::of::<Counter>());
+        let (old, first) = start(config("a")).await;
+        assert_eq!(lost_rooms(&first, 1).await, 0);
+        CounterClient::new(&first, "a").add_after(3 * SECOND).one_way().await.unwrap();
+        sleep(SECOND / 10).await;
+        let (stopped, (_b, second)) = tokio::join!(old.shutdown(Shutdown::graceful(MINUTE)), async {
+            sleep(SECOND / 2).await;
+            start(config("b")).await
+        });
+        stopped.unwrap();
+        assert_eq!(lost_rooms(&second, 2).await, 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn crash_of_the_last_host_ends_the_warm_up() {
     let [_, site] = Site::both();
     let (old, _) = start(site.config("a")).await;
