@@ -11,7 +11,7 @@
 //! 3. A graceful shutdown during a drain or a withdrawal only shortens the deadlines, and cancels the rejoin.
 //! 4. A member that is evicted during a drain or a withdrawal still rejoins. Nothing does after a shutdown, or
 //!    after a storage conflict that has halted the grains. A drained member hosts again if no other host is left.
-//! 5. Only a shutdown limits the time in which the owner of a parcel may fetch it. In a [`Cause::Replacement`],
+//! 5. With [`Config::keeps_memory`], only a shutdown limits the time for fetching parcels. In a [`Cause::Replacement`],
 //!    a last host also stays in [`Stage::WindingDown`] until it has a successor, because it can admit one only there.
 //!
 //! Grains get these causes, whose consequences are in [`deactivation`]:
@@ -210,6 +210,8 @@ pub struct Config {
     /// The grace period of a member without its storage backend. Its grains wait for that, so a long one would only
     /// delay their next activation.
     pub grace_without_storage: Duration,
+    /// Whether a kind is movable or writes behind. Otherwise, parcels must not keep their grains unavailable for long.
+    pub keeps_memory: bool,
 }
 
 /// Something that happens at a fixed time of the grace period, once the grains drain.
@@ -231,7 +233,7 @@ pub struct Departure {
     stage: Stage,
     stage_deadline: Timestamp,
     deadlines: Deadlines,
-    /// The end of the grace period of a shutdown. That of a drain limits neither outgoing calls nor parcels.
+    /// The end of the grace period of a shutdown. That of a drain does not limit outgoing calls.
     exit_deadline: Timestamp,
     cut_off: Option<Grains>,
     ended: u16,
@@ -466,7 +468,7 @@ impl Departure {
             Stage::WindingDown => deadlines.for_wind_down(now),
             Stage::Leaving => deadlines.for_unsubscribing(now),
             // The directory completes this stage when it drops the parcels, unless it is stuck.
-            Stage::Draining => self.exit_deadline.max(now) + STOP_TIMEOUT,
+            Stage::Draining => self.parcel_deadline().max(now) + STOP_TIMEOUT,
             Stage::Forwarding | Stage::MovingTopics => now + deadlines.forwarding,
             // A grain that was cut off at the end has only now reached its new owner.
             Stage::HandingOverJobs => deadlines.end.max(now + deadlines.forwarding.min(REPORT_TIMEOUT)),
@@ -571,13 +573,13 @@ impl Departure {
     /// Whether memory waits if its kind has no other host.
     #[must_use]
     pub fn awaits_host(&self) -> bool {
-        self.is_replaced || self.next != Some(Next::Exit)
+        self.is_replaced || self.config.keeps_memory && self.next != Some(Next::Exit)
     }
 
-    /// The end of the grace period of a shutdown, or [`NEVER`]. Parcels wait for their owners until then.
+    /// Until when parcels wait for their owners. It may be [`NEVER`].
     #[must_use]
-    pub const fn exit_deadline(&self) -> Timestamp {
-        self.exit_deadline
+    pub const fn parcel_deadline(&self) -> Timestamp {
+        if self.config.keeps_memory { self.exit_deadline } else { self.deadlines.abandon }
     }
 
     /// The current stage.

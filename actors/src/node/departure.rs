@@ -38,6 +38,7 @@ impl SharedDeparture {
         let config = Config {
             after_eviction: if settings.on_eviction == OnEviction::Rejoin { Next::Rejoin } else { Next::Exit },
             grace_without_storage: settings.timing.membership.probe_interval,
+            keeps_memory: settings.hosting.keeps_memory,
         };
         Self {
             machine: watch::Sender::new(Departure::new(config, hosts)),

@@ -33,7 +33,8 @@ struct Member {
 
 impl Member {
     fn new(after_eviction: Next) -> Self {
-        let machine = Departure::new(Config { after_eviction, grace_without_storage: SECOND }, true);
+        let machine =
+            Departure::new(Config { after_eviction, grace_without_storage: SECOND, keeps_memory: true }, true);
         Self { now: Timestamp::ZERO, machine, is_halted: false, must_exit: None }
     }
 
@@ -169,6 +170,16 @@ fn slow_last_host_leaves_time_for_each_stage() {
     let mut member = Member::in_stage(SHUTDOWN, Stage::Surveying);
     assert_eq!([(); 6].map(|()| member.wait().0), [500, 5_500, 6_000, 6_500, 6_875, 6_906]);
     assert_eq!(member.machine.stage, Stage::Draining);
+}
+
+#[test]
+fn drain_is_bounded_unless_the_member_keeps_memory() {
+    let mut member = Member::in_stage(DRAIN, Stage::Leaving);
+    member.machine.config.keeps_memory = false;
+    member.complete();
+    assert!(!member.machine.awaits_host());
+    assert_eq!(member.machine.parcel_deadline(), Timestamp::from_millis(40_000));
+    assert_eq!(member.machine.stage_deadline, Timestamp::from_millis(45_000));
 }
 
 #[test]

@@ -74,7 +74,7 @@ mod tests {
 
     fn shutdown_at(stage: Stage) -> Departure {
         let now = Timestamp::new(Duration::ZERO);
-        let config = Config { after_eviction: Next::Exit, grace_without_storage: Duration::ZERO };
+        let config = Config { after_eviction: Next::Exit, grace_without_storage: Duration::ZERO, keeps_memory: false };
         let mut departure = Departure::new(config, true);
         departure.handle(now, Input::Depart(Cause::Shutdown(Duration::from_secs(8))), &mut vec![]);
         while departure.stage() < stage {

@@ -225,6 +225,8 @@ pub struct Activations {
     parcels: Parcels,
     /// See [`InternalInput::SetDeadlines`].
     awaits_host: bool,
+    /// See [`InternalInput::KeepMemory`].
+    keeps_memory: bool,
     /// The parcels of new activations, until the driver takes them.
     resuming: BTreeMap<ActivationId, SealedParcel>,
     transfers: Transfers,
@@ -257,6 +259,7 @@ impl Activations {
             halted_by: None,
             parcels: Parcels::default(),
             awaits_host: true,
+            keeps_memory: false,
             resuming: BTreeMap::new(),
             transfers: Transfers::default(),
             arrivals: Arrivals::default(),
@@ -300,6 +303,7 @@ impl Activations {
             InternalInput::AddLocalKind(kind) => self.local.insert(kind),
             InternalInput::DrainFirst(kind) => self.drained_first.push(kind),
             InternalInput::PaceDrains(kind) => self.pacing.insert(kind),
+            InternalInput::KeepMemory => self.keeps_memory = true,
             InternalInput::WindDown { grace, activations } => self.wind_down(now, grace, activations, out),
             InternalInput::SetDeadlines { grace, limit, parcel_limit, awaits_host } => {
                 if let DirectoryPhase::ShuttingDown { deadline, parcel_deadline, .. } = &mut self.phase {

@@ -18,6 +18,7 @@
 //! 8. A parcel waits for its owner as long as the process lives, unless that owner has never asked for a confirmation:
 //!    it may have run the grain in another cluster. Without an owner, a parcel can wait only while some member is up,
 //!    because a leaving member admits no new host. Each drop is reported with its [cause](DropCause).
+//!    On a member without a movable or write-behind kind, every such wait has a timeout.
 //! 9. A move ends when the grain has started. After a failed start, the parcel parks again, and the start is retried.
 //!    A member is not ready while it fails to start grains that it has taken from a member that stays.
 //!

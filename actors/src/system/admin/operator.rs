@@ -115,7 +115,7 @@ impl Operator {
     }
 
     /// How long the grains of a drained member may take to deactivate. Default 30 s. The member then waits
-    /// until the new owners have fetched the memory that moves.
+    /// until the new owners have fetched the memory that moves: at most 10 s without a movable or write-behind kind.
     #[must_use]
     pub fn grace(self, grace: Duration) -> Self {
         Self { grace, ..self }

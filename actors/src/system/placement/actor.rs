@@ -147,7 +147,7 @@ fn set_deadlines(node: &Arc<Node>, directory: &Directory) {
     let deadlines = InternalInput::SetDeadlines {
         grace: remaining_grace(node),
         limit: departure.deadlines().abandon.since(now),
-        parcel_limit: departure.exit_deadline().since(now),
+        parcel_limit: departure.parcel_deadline().since(now),
         awaits_host: departure.awaits_host(),
     };
     directory.step(node, deadlines);

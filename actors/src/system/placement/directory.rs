@@ -667,6 +667,9 @@ fn new_activations(node: &Node, kinds: &[Kind]) -> Activations {
         if is_topic || kind.singletons().next().is_some() {
             configure(InternalInput::DrainFirst(kind.name().clone()));
         }
+        if kind.is_movable || kind.has_write_behind {
+            configure(InternalInput::KeepMemory);
+        }
         if kind.settings().has_on_deactivate {
             configure(InternalInput::PaceDrains(kind.name().clone()));
         }

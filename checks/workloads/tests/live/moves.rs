@@ -14,11 +14,11 @@ use gristmill::{
 };
 use gristmill_support::log::{capture_log, take_log};
 use gristmill_testkit::World;
-use gristmill_testkit::internal::{Action, Internals as _};
+use gristmill_testkit::internal::{Action, Fault, Internals as _};
 use tokio::time::sleep;
 
 use self::lobby::{Hooks, Script, add, add_after};
-use crate::harness::{MINUTE, SECOND, inject, run_with, without_database};
+use crate::harness::{MINUTE, SECOND, inject, owner_of, run_with, without_database};
 
 /// Members without a database. Each owns the lobby until it leaves, or a heavier one joins.
 #[derive(Default)]
@@ -63,6 +63,21 @@ impl Host {
     fn lost(&self) -> u64 {
         self.context.metrics().unwrap().lost_moved_states
     }
+}
+
+#[test]
+fn drain_gives_up_a_message_that_cannot_be_fetched() {
+    run_with(without_database, async |world| {
+        let context = world.start(2, [Script::default().kind()]).await;
+        add(&context, 0).await;
+        let id = context.owner(("lobby", "0")).unwrap().id;
+        let holder = owner_of(world, &context, ("lobby", "0")).await;
+        world.inject(Fault { action: Action::HangDataLane, member: 1 - holder, peer: holder, duration: 2 * MINUTE });
+        sleep(SECOND).await;
+        context.operator("test").grace(SECOND).drain(id).await.unwrap();
+        assert_eq!(add(&context, 0).await, 1);
+        world.heal();
+    });
 }
 
 #[test]

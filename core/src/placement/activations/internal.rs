@@ -33,6 +33,8 @@ pub enum InternalInput {
     DrainFirst(KindName),
     /// Limits how many grains of a kind drain at a time, because their `on_deactivate` may use a slow store.
     PaceDrains(KindName),
+    /// Lets parcels wait without a timeout for an owner that has asked for them.
+    KeepMemory,
     /// Drains activations ahead of an [`Input::ShutDown`], while the node still serves requests. The first such input
     /// refuses those that wait for the handover, whose grains would start too late for their hooks.
     WindDown {

@@ -9,8 +9,8 @@ use gristmill_messages::{ActivationId, MemberId};
 use crate::placement::moves::SealedParcel;
 use crate::time::Timestamp;
 
-/// How long parcels wait for an owner that does not ask for them. One that has run their grains in a split brain never
-/// does, and they must not return as an older state.
+/// How long parcels wait for an owner that releases none of them. One that has run their grains in a split brain never
+/// asks, and they must not return as an older state.
 pub(super) const RELEASE_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Default)]
@@ -88,12 +88,18 @@ impl Parcels {
         queue.flat_map(|all| all.intersection(&self.awaited).chain(all.difference(&self.awaited))).copied()
     }
 
+    pub(super) fn restart_timeout(&mut self, now: Timestamp, owner: MemberId) {
+        if let Some(queue) = self.outgoing.get_mut(&owner) {
+            queue.expires_at = now + RELEASE_TIMEOUT;
+        }
+    }
+
     /// Flushes do not expire. Their commits are conditional, so they do no harm once they are outdated.
-    pub(super) fn take_expired(&mut self, now: Timestamp, has_asked: impl Fn(MemberId) -> bool) -> Vec<ActivationId> {
+    pub(super) fn take_expired(&mut self, now: Timestamp, is_exempt: impl Fn(MemberId) -> bool) -> Vec<ActivationId> {
         let mut expired = Vec::new();
         for (owner, queue) in self.outgoing.iter_mut().filter(|(_, queue)| queue.expires_at <= now) {
             queue.expires_at = now + RELEASE_TIMEOUT;
-            if !has_asked(*owner) {
+            if !is_exempt(*owner) {
                 expired.extend(&queue.activations);
             }
         }

@@ -195,7 +195,8 @@ impl Activations {
     }
 
     pub(super) fn wake_parcels(&mut self, now: Timestamp, out: &mut ActivationsOut) {
-        for activation in self.parcels.take_expired(now, |owner| self.handover.was_asked_by(owner)) {
+        for activation in self.parcels.take_expired(now, |owner| self.keeps_memory && self.handover.was_asked_by(owner))
+        {
             self.drop_parcel(activation, DropCause::NotFetched, out);
         }
         while let Some(activation) = self.parcels.take_due_retry(now) {

@@ -163,6 +163,7 @@ impl Activations {
         if released.is_empty() {
             self.transfers.polls.insert(asker, poll);
         } else {
+            self.parcels.restart_timeout(now, asker);
             self.answer_fetch(now, asker, poll, released, !self.is_empty(), out);
         }
     }

@@ -118,8 +118,20 @@ fn holder_that_has_stalled_refuses_the_fetch() {
 }
 
 #[test]
+fn undeclared_memory_expires_without_any_release() {
+    let mut node = DirectoryNode::holding();
+    let topology = node.activations.topology();
+    node.output(Input::ConfirmationRequested(RequestId::new(9), OWNER, topology, ActivationEpoch::default()));
+    assert_eq!(node.waits(RELEASE_TIMEOUT / 2).events, []);
+    node.is_fetched(&[1]);
+    assert_eq!(node.waits(RELEASE_TIMEOUT / 2).events, []);
+    assert_eq!(node.waits(RELEASE_TIMEOUT / 2).events, [dropped(2, DropCause::NotFetched)]);
+}
+
+#[test]
 fn memory_expires_if_its_owner_never_asks() {
     let mut node = DirectoryNode::holding();
+    node.output(InternalInput::KeepMemory);
     assert_eq!(node.waits(RELEASE_TIMEOUT / 2).events, []);
     assert_eq!(node.waits(RELEASE_TIMEOUT / 2).events, [1, 2].map(|id| dropped(id, DropCause::NotFetched)));
     assert_eq!(offered(&node.is_fetched(&[])), [3]);
@@ -128,6 +140,7 @@ fn memory_expires_if_its_owner_never_asks() {
 #[test]
 fn parcels_wait_for_their_owner_until_the_process_ends() {
     let mut node = DirectoryNode::holding();
+    node.output(InternalInput::KeepMemory);
     let topology = node.activations.topology();
     node.output(Input::ConfirmationRequested(RequestId::new(9), OWNER, topology, ActivationEpoch::default()));
     node.leaves(Duration::MAX, true);

@@ -144,11 +144,13 @@ impl History {
     fn join(&mut self, contact: Option<usize>, hosts: bool) {
         let member = self.nodes.len();
         let config = Config { drain_timeout: NEVER, ..Config::lan() };
+        let mut directory = Activations::new(config, self.id(member), NEVER);
+        directory.handle_internal(self.now, InternalInput::KeepMemory, &mut Outbox::new());
         self.nodes.push(Node {
             status: Status::Up,
             hosts,
             has_lease: true,
-            directory: Activations::new(config, self.id(member), NEVER),
+            directory,
             view: contact.map(|contact| self.nodes[contact].view.clone()).unwrap_or_default(),
             version: 0,
             grains: BTreeMap::new(),
