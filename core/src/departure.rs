@@ -470,8 +470,8 @@ impl Departure {
             // The directory completes this stage when it drops the parcels, unless it is stuck.
             Stage::Draining => self.parcel_deadline().max(now) + STOP_TIMEOUT,
             Stage::Forwarding | Stage::MovingTopics => now + deadlines.forwarding,
-            // A grain that was cut off at the end has only now reached its new owner.
-            Stage::HandingOverJobs => deadlines.end.max(now + deadlines.forwarding.min(REPORT_TIMEOUT)),
+            // A grain that is cut off at the end reaches its new owner only after that.
+            Stage::HandingOverJobs => deadlines.end + deadlines.forwarding.min(REPORT_TIMEOUT),
             Stage::Delivering => deadlines.end,
             Stage::ReportingDeliveries => now + REPORT_TIMEOUT,
             Stage::AwaitingCalls | Stage::Exiting => self.exit_deadline,
