@@ -189,8 +189,8 @@ pub struct Parcel {
     /// The message that `on_deactivate` has handed over.
     #[prost(bytes = "bytes", optional, tag = "4")]
     pub handed_over: ::core::option::Option<::prost::bytes::Bytes>,
-    /// A loss for the receiver to report. Version 0.1.4 sets it if it exits. Later versions set it only with `in_doubt`,
-    /// for a receiver that does not know that field.
+    /// Why a member that exits has dropped the memory. The receiver reports that too. With `in_doubt`, it is only for a
+    /// receiver that does not know that field.
     #[prost(string, optional, tag = "5")]
     pub drop_cause: ::core::option::Option<::prost::alloc::string::String>,
     /// Replaces `memory` and `timers` if the outcome of the grain's last commit is unknown.

@@ -3,9 +3,11 @@
 #![cfg_attr(not(feature = "serde"), allow(dead_code, reason = "most parts of a parcel belong to struct grains"))]
 
 use std::borrow::Cow;
+use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use gristmill_core::departure::Next;
 use gristmill_core::placement::deactivation::{Ending, Unsaved};
 use gristmill_core::placement::moves::SealedParcel;
 use prost::Message;
@@ -15,6 +17,8 @@ use crate::call::parcel::{self, CommitInDoubt, MovedMemory, Parcel};
 use crate::runtime::sync::lock;
 use crate::telemetry::losses::Loss;
 use crate::telemetry::{observer, warn_throttled};
+
+const MAX_CAUSE_CHARS: usize = 400;
 
 /// Exists only while an activation starts from a parcel, or once it has packed one.
 #[derive(Debug, Default)]
@@ -203,6 +207,15 @@ impl GrainContext {
         parcel::max_len(self.cluster.original_node().peers.local().config().frame_limit)
     }
 
+    /// Reports memory that cannot be packed. On a member that exits, returns a [`Parcel::drop_cause`], so that its
+    /// successor logs and counts the loss too.
+    pub(crate) fn report_unpackable(&self, cause: &dyn Display) -> Option<String> {
+        self.report_loss(Loss::MovedState, cause);
+        let node = self.cluster.original_node();
+        let exits = node.departure.state().next() == Some(Next::Exit);
+        (exits && self.has_successor()).then(|| cause.to_string().chars().take(MAX_CAUSE_CHARS).collect())
+    }
+
     /// Adds to the parcel that this activation leaves. `add` runs under a lock.
     pub(crate) fn pack(&self, add: impl FnOnce(&mut Parcel)) {
         add(&mut lock(&self.background).parcels.get_or_insert_default().packed);
@@ -230,13 +243,12 @@ impl GrainContext {
         let limit = self.max_parcel_len();
         if len > limit {
             let cause = format_args!("it has {len} bytes, and at most {limit} can move");
-            if parcel.clear_memory() {
-                self.report_loss(Loss::MovedState, &cause);
-            }
+            let drop_cause = if parcel.clear_memory() { self.report_unpackable(&cause) } else { None };
             if parcel.encoded_len() > limit {
                 self.report_loss(Loss::UnsavedState, &cause);
                 return None;
             }
+            parcel.drop_cause = drop_cause;
         }
         (!parcel.is_empty()).then(|| parcel.seal(failed_starts))
     }

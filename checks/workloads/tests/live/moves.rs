@@ -236,6 +236,7 @@ async fn successor_reports_the_drop_of_a_member_that_exits() {
     add(&first.context, 0).await;
     site.script.set(Hooks::SendTooMuch);
     second.leave().await;
+    assert_eq!(first.lost(), 1);
     assert_eq!(first.context.metrics().unwrap().departed_lost_moved_states, 1);
 }
 

@@ -45,7 +45,8 @@ impl Activation {
         if self.driver.memory.take()
             && let Err(cause) = contained(|| self.pack_with(codec))
         {
-            self.context.report_loss(Loss::MovedState, &cause);
+            let cause = self.context.report_unpackable(&cause);
+            self.context.pack(|parcel| parcel.drop_cause = cause);
         }
     }
 
