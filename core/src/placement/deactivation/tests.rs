@@ -1,3 +1,6 @@
+use alloc::format;
+use alloc::vec::Vec;
+
 use super::Cause::*;
 use super::*;
 
@@ -90,4 +93,42 @@ fn abort_keeps_the_reason_of_an_earlier_drain() {
     assert_eq!(after(&[StopRequested, Moved]).reason(), DeactivationReason::OwnershipMoved);
     assert_eq!(after(&[Idle, Discarded]).reason(), DeactivationReason::Discarded);
     assert_eq!(after(&[Fenced]).reason(), DeactivationReason::Unresponsive);
+}
+
+/// The lines of the page "What can be lost" that name a cause in a comment.
+fn documented(cause: impl core::fmt::Debug) -> Vec<&'static str> {
+    let name = format!("{cause:?}");
+    let names_cause = |line: &&str| {
+        let comment = line.split_once("<!--").and_then(|(_, rest)| rest.split_once("-->"));
+        comment.is_some_and(|(names, _)| names.split_whitespace().any(|other| other == name))
+    };
+    include_str!("../../../../docs/semantics/losses.md").lines().filter(names_cause).collect()
+}
+
+#[test]
+fn reference_has_the_rule_of_each_cause() {
+    for cause in CAUSES {
+        let rule = cause.rule();
+        let memory = match rule.memory {
+            Memory::Moves => "kept",
+            Memory::Dropped => "dropped",
+            Memory::Reset | Memory::Lost(_) => "lost",
+        };
+        let unsaved = if rule.unsaved == Unsaved::Flushed { "kept" } else { "lost" };
+        let hook = if rule.hook == Hook::Runs { "runs" } else { "skipped" };
+
+        let [row] = documented(cause)[..] else { panic!("docs/semantics/losses.md must name {cause:?} once") };
+        // A deletion also removes what it has flushed, so it has no row.
+        assert!(cause == Deleted || row.ends_with(&format!("| {memory} | {unsaved} | {hook} |")), "{rule:?}: {row}");
+    }
+}
+
+#[test]
+fn reference_has_each_cause_of_a_dropped_parcel() {
+    use DropCause::*;
+    for cause in [NoOwner, OlderOwner, NotFetched, GracePeriod, Halted, Outdated] {
+        // A new variant fails to compile here.
+        let (NoOwner | OlderOwner | NotFetched | GracePeriod | Halted | Outdated) = cause;
+        assert_eq!(documented(cause).len(), 1, "{cause:?}");
+    }
 }
