@@ -19,6 +19,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use arc_swap::ArcSwapOption;
 use gristmill_core::departure::Next;
+use gristmill_core::ownership::DiscardScope;
 use gristmill_core::placement::deactivation::Cause;
 use gristmill_core::placement::moves::{MARKER, SealedParcel};
 use gristmill_core::placement::{Location, Unresolved};
@@ -184,9 +185,9 @@ pub(crate) trait Activator: Send + Sync {
     /// Deactivates a grain, if it is active.
     fn deactivate(&self, node: &Arc<Node>, identity: &ClusterIdentity);
 
-    /// Discards all grains, because another cluster may have used the storage backend. None of them starts a turn after
+    /// Discards grains, because another cluster may have used the storage backend. None of them starts a turn after
     /// this returns. After a `merge`, no grain activates until all members have confirmed the topology of that version.
-    fn discard(&self, node: &Arc<Node>, merge: Option<TopologyVersion>);
+    fn discard(&self, node: &Arc<Node>, scope: DiscardScope, merge: Option<TopologyVersion>);
 
     /// Stops all grains and prevents new activations.
     fn halt(&self, node: &Arc<Node>, cause: Cause);

@@ -16,7 +16,14 @@
 //! - A cluster that runs grains without the ownership keeps counting [conflicts](Owners::conflicts) in the record. When
 //!   the count has stopped growing, that cluster is gone, and the owners start a new generation.
 //! - The member has stalled for so long that a challenge may have succeeded. Its [lease](Ownership::lease) has then
-//!   expired, and no turn starts until it has verified the ownership. If it cannot, it discards its activations.
+//!   expired, and no turn starts until it has verified the ownership.
+//!
+//! If that verification fails, the member has no evidence either way. It discards what it can load again, and serves.
+//! [State that exists only in memory](Config::keeps_memory) is kept:
+//!
+//! - If the stall was shorter than a challenge, or began during an outage, that state stays in use. The member would
+//!   not have answered a challenge without the stall either.
+//! - After any other stall, the member stays paused until it has read the record.
 //!
 //! The passing of time renews the lease, not the backend, so an outage of the backend pauses nothing.
 //!
@@ -32,5 +39,5 @@ mod tests;
 
 pub use challenge::{CHALLENGE_POLLS, Challenge, ChallengeStatus};
 pub use liveness::{LivenessCheck, LivenessStep};
-pub use machine::{Config, Effect, Environment, Event, Input, Ownership, Reading, STORAGE_TIMEOUT};
+pub use machine::{Config, DiscardScope, Effect, Environment, Event, Input, Ownership, Reading, STORAGE_TIMEOUT};
 pub use record::{MAX_OWNERS, Owner, Owners, Process, record};

@@ -149,6 +149,9 @@ impl ClusterContext {
         if node.departure.has_stopped_serving() {
             return Err(Unhealthy::NotRunning);
         }
+        if let Some(reason) = node.lease.storage_pause() {
+            return Err(Unhealthy::Isolated(reason.into()));
+        }
         if let Some(reason) = node.isolated() {
             return Err(Unhealthy::Isolated(String::clone(&reason)));
         }

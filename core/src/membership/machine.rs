@@ -221,7 +221,9 @@ impl Membership {
     /// not send join requests, because the others would treat it as a new member.
     #[must_use]
     pub fn may_be_forgotten(&self, now: Timestamp) -> bool {
-        self.lease().is_some_and(|ended_at| now.since(ended_at) >= self.cx.config.quarantine_ttl)
+        // The roster keeps an evicted node out for good.
+        !self.cx.is_witness_in_charge
+            && self.lease().is_some_and(|ended_at| now.since(ended_at) >= self.cx.config.quarantine_ttl)
     }
 
     /// This node's own record.

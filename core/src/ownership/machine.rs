@@ -40,6 +40,8 @@ pub struct Config {
     pub poll_interval: Duration,
     /// Whether both sides of a partition keep running.
     pub allows_split_brain: bool,
+    /// Whether grains of this member have state that exists nowhere else.
+    pub keeps_memory: bool,
 }
 
 /// What the member knows about its cluster at the time of an input.
@@ -93,8 +95,17 @@ pub enum Effect {
     Read,
     /// Write the record, if it still has this version.
     Write(Option<u64>, Owners),
-    /// Discard all activations, before applying the [lease](Ownership::lease).
-    Discard,
+    /// Discard activations, before applying the [lease](Ownership::lease).
+    Discard(DiscardScope),
+}
+
+/// The activations and parcels that a discard applies to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DiscardScope {
+    /// All of them, because there is evidence of another cluster.
+    All,
+    /// All but those of movable kinds, because the discard is only a precaution.
+    ExceptMovable,
 }
 
 /// An event emitted by [`Ownership`].
@@ -116,8 +127,17 @@ enum Service {
     Starting,
     Serving,
     /// The member has stalled, and has not verified the ownership since.
-    Paused,
+    Paused(Stall),
     Stopped,
+}
+
+/// What a stall means if the record cannot be read afterwards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stall {
+    /// It was shorter than a challenge, or began during an outage.
+    Harmless,
+    /// It alone may have let a challenge succeed.
+    MayHideTakeover,
 }
 
 /// A read of the record, and the write that follows from it.
@@ -150,6 +170,8 @@ pub struct Ownership {
     idle_ticks: usize,
     /// An input after this time follows a stall.
     awake_until: Timestamp,
+    /// The last poll has failed, or is overdue.
+    is_failing: bool,
     /// The generation that the activations belong to.
     generation: Option<u64>,
     /// The record has passed to another cluster, so it needs a new generation when it is taken back.
@@ -173,6 +195,7 @@ impl Ownership {
             poll: None,
             ticked_at: now,
             idle_ticks: 0,
+            is_failing: false,
             generation: None,
             is_displaced: false,
             conflicts: 0,
@@ -191,8 +214,8 @@ impl Ownership {
             self.phase = Phase::Unknown;
             self.poll = None;
             self.ticked_at = now;
-            if self.service == Service::Serving {
-                self.service = Service::Paused;
+            if matches!(self.service, Service::Serving | Service::Paused(Stall::Harmless)) {
+                self.service = Service::Paused(self.stall(now));
             }
             self.tick(environment, out);
             return;
@@ -229,6 +252,22 @@ impl Ownership {
         self.service == Service::Starting
     }
 
+    /// Whether the member stays paused until the backend is available again.
+    #[must_use]
+    pub fn awaits_backend(&self) -> bool {
+        self.config.keeps_memory && self.is_failing && self.service == Service::Paused(Stall::MayHideTakeover)
+    }
+
+    const fn is_paused(&self) -> bool {
+        matches!(self.service, Service::Paused(_))
+    }
+
+    /// Classifies the stall that ends now.
+    fn stall(&self, now: Timestamp) -> Stall {
+        let is_short = now.since(self.awake_until) < self.config.poll_interval * (CHALLENGE_POLLS - LEASE_POLLS);
+        if is_short || self.is_failing { Stall::Harmless } else { Stall::MayHideTakeover }
+    }
+
     fn tick(&mut self, environment: Environment<'_>, out: &mut OwnershipOut) {
         let Environment { now, topology, may_be_dead, .. } = environment;
         // A late tick does not renew the lease, or a series of short stalls could outlast a challenge.
@@ -239,6 +278,7 @@ impl Ownership {
         self.idle_ticks += 1;
 
         if let Some(poll) = &self.poll {
+            self.is_failing |= now.since(poll.begun_at) >= self.config.poll_interval;
             if now.since(poll.begun_at) >= STORAGE_TIMEOUT {
                 self.poll = None;
                 self.failed(out);
@@ -272,6 +312,7 @@ impl Ownership {
 
     fn read(&mut self, environment: Environment<'_>, reading: Reading, mut poll: Poll, out: &mut OwnershipOut) {
         let Environment { now, topology, .. } = environment;
+        self.is_failing = false;
         let is_joined = reading.owners.is_joined(topology) || reading.is_shared && self.is_starting();
         if self.observe(now, &reading, is_joined) {
             self.discard(&mut poll, out);
@@ -369,7 +410,7 @@ impl Ownership {
             return generation > FIRST_GENERATION && known.is_some_and(|known| known != generation);
         }
         // Both sides of a partition have the same generation, so it proves nothing about the time of a stall.
-        let is_unproven = generation == 0 || self.service == Service::Paused;
+        let is_unproven = generation == 0 || self.is_paused();
         let has_changed = known != Some(generation) || is_unproven && !self.is_displaced;
         self.is_displaced |= has_changed;
         has_changed
@@ -398,7 +439,7 @@ impl Ownership {
     fn await_answer(&mut self, now: Timestamp, author: String, poll_interval: Duration) {
         self.phase = Phase::Challenging(Challenge::new(author, now, poll_interval));
         // This side of a partition may continue, whatever the answer.
-        if self.config.allows_split_brain && self.service == Service::Paused {
+        if self.config.allows_split_brain && self.is_paused() {
             self.service = Service::Serving;
         }
     }
@@ -446,10 +487,14 @@ impl Ownership {
         self.service = Service::Serving;
     }
 
-    /// Serves without the backend. A later poll retries.
+    /// Serves without the backend, if it may. A later poll retries.
     fn failed(&mut self, out: &mut OwnershipOut) {
-        if self.service == Service::Paused {
-            out.effect(Effect::Discard);
+        self.is_failing = true;
+        if self.awaits_backend() {
+            return;
+        }
+        if self.is_paused() {
+            out.effect(Effect::Discard(DiscardScope::ExceptMovable));
         }
         self.service = Service::Serving;
     }
@@ -457,7 +502,7 @@ impl Ownership {
     fn discard(&self, poll: &mut Poll, out: &mut OwnershipOut) {
         if !self.is_starting() && !poll.has_discarded {
             poll.has_discarded = true;
-            out.effect(Effect::Discard);
+            out.effect(Effect::Discard(DiscardScope::All));
         }
     }
 }

@@ -18,7 +18,9 @@ struct Fixture {
     machine: Ownership,
     record: Owners,
     has_witness: bool,
+    is_down: bool,
     discards: usize,
+    precautions: usize,
     is_refused: bool,
 }
 
@@ -26,9 +28,24 @@ impl Fixture {
     fn new(record: Owners) -> Self {
         let me = MemberId::new(5);
         let poll_interval = Duration::from_secs(1);
-        let config = Config { cluster: "shop".into(), me, process: None, poll_interval, allows_split_brain: false };
+        let config = Config {
+            cluster: "shop".into(),
+            me,
+            process: None,
+            poll_interval,
+            allows_split_brain: false,
+            keeps_memory: true,
+        };
         let machine = Ownership::new(config, Timestamp::ZERO, 1);
-        let mut fixture = Self { machine, record, has_witness: false, discards: 0, is_refused: false };
+        let mut fixture = Self {
+            machine,
+            record,
+            has_witness: false,
+            is_down: false,
+            discards: 0,
+            precautions: 0,
+            is_refused: false,
+        };
         fixture.tick(0);
         fixture
     }
@@ -46,6 +63,7 @@ impl Fixture {
             self.is_refused |= out.drain_events().any(|event| matches!(event, Event::Refused(_)));
             for effect in out.drain_effects() {
                 match effect {
+                    Effect::Read if self.is_down => next = Some(Input::Failed),
                     Effect::Read => {
                         let owners = self.record.clone();
                         next = Some(Input::Read(Reading { version: Some(1), owners, is_shared: false }));
@@ -54,7 +72,8 @@ impl Fixture {
                         self.record = owners;
                         next = Some(Input::Written);
                     }
-                    Effect::Discard => self.discards += 1,
+                    Effect::Discard(DiscardScope::All) => self.discards += 1,
+                    Effect::Discard(DiscardScope::ExceptMovable) => self.precautions += 1,
                 }
             }
         }
@@ -96,4 +115,41 @@ fn witness_replaces_other_owners_without_a_challenge() {
     member.tick(1);
     assert!(member.record.is_joined(&topology(5)) && member.record.has_witness && member.record.generation != 7);
     assert_eq!(member.discards, 1);
+}
+
+#[test]
+fn harmless_stall_spares_memory_until_there_is_evidence() {
+    for ticks in [&[3][..], &[1, 30]] {
+        let mut member = Fixture::new(Owners::default());
+        member.is_down = true;
+        for second in ticks {
+            member.tick(*second);
+        }
+        assert!(member.machine.lease() > Timestamp::ZERO);
+        assert_eq!((member.precautions, member.discards), (1, 0));
+
+        member.is_down = false;
+        member.record = Owners { generation: 7, ..Owners::of("shop", &topology(3)) };
+        member.tick(ticks.last().unwrap() + 1);
+        assert_eq!(member.discards, 1);
+    }
+}
+
+#[test]
+fn stall_that_may_hide_a_takeover_waits_for_the_record() {
+    for is_taken_over in [false, true] {
+        let mut member = Fixture::new(Owners::default());
+        member.is_down = true;
+        for second in [4, 5, 6, 30] {
+            member.tick(second);
+            assert!(member.machine.awaits_backend() && member.machine.lease() == Timestamp::ZERO);
+        }
+        member.is_down = false;
+        if is_taken_over {
+            member.record = Owners { generation: 7, ..Owners::of("shop", &topology(3)) };
+        }
+        member.tick(31);
+        assert_eq!((member.precautions, member.discards), (0, usize::from(is_taken_over)));
+        assert_eq!(member.machine.lease() == Timestamp::ZERO, is_taken_over);
+    }
 }

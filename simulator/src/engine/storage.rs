@@ -71,8 +71,15 @@ impl Simulation {
         }
 
         let allows_split_brain = self.config.membership.downing == Downing::Off;
-        let config =
-            Config { cluster: "shop".into(), me: process.id, process: None, poll_interval, allows_split_brain };
+        let keeps_memory = self.config.seed % 3 == 2;
+        let config = Config {
+            cluster: "shop".into(),
+            me: process.id,
+            process: None,
+            poll_interval,
+            allows_split_brain,
+            keeps_memory,
+        };
         let machine = Ownership::new(config, process.clock.at(self.now), backend.rng.random());
         process.ownership_state =
             Some(OwnershipState { machine, operation: 0, is_released: false, conflict_at: None, bug: self.config.bug });
@@ -129,7 +136,8 @@ impl Simulation {
                         if storage.replace_record(version, owners) { Input::Written } else { Input::Outdated }
                     });
                 }
-                Effect::Discard => self.discard(id, None),
+                // The simulated grains are stored.
+                Effect::Discard(_) => self.discard(id, None),
             }
         }
         if out.drain_events().any(|event| matches!(event, Event::Refused(_))) {

@@ -13,7 +13,7 @@ use crate::model::host::Host;
 /// What happens in one run. The same plan always has the same history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// Seeds the latencies, the clocks and the machines.
+    /// Seeds the latencies, the clocks and the machines. With an odd seed, a long pause stops no member.
     pub seed: u64,
     /// Selects the rules that apply, and whether the first processes use the witness.
     pub family: Family,
@@ -134,6 +134,20 @@ impl Plan {
             }
             _ => self.lasting_partition = dice.0.random::<bool>().then(|| dice.side(hosts)),
         }
+        if dice.0.random_ratio(1, 8) {
+            self.add_long_outage(dice.time(0.0, span), hosts, dice);
+        }
+    }
+
+    /// Most hosts lose the database for longer than the dead are remembered, and one member is silent meanwhile.
+    fn add_long_outage(&mut self, at: Duration, hosts: usize, dice: &mut Dice) {
+        for host in (0..hosts).map(Host) {
+            if dice.0.random_ratio(3, 4) {
+                self.add_fault(at, Kind::Cut, [host, Self::DATABASE], dice.time(65.0, 130.0));
+            }
+        }
+        let kind = if dice.0.random() { Kind::Stall } else { Kind::Partition };
+        self.add_fault(at, kind, [dice.host(self.members)], dice.time(65.0, 130.0));
     }
 
     /// Adds the fault with the number `choice`, among this many hosts.

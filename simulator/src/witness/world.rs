@@ -43,6 +43,7 @@ pub(super) struct World {
     serial: u64,
     rng: Xoshiro256PlusPlus,
     defect: Option<Defect>,
+    keeps_memory: bool,
     firewalls: Vec<Firewall>,
     /// The pending join requests: the joiner and the address that it contacted.
     joins: BTreeMap<RequestId, (usize, Address)>,
@@ -144,6 +145,7 @@ impl World {
             serial: 0,
             rng,
             defect,
+            keeps_memory: !plan.seed.is_multiple_of(2),
             firewalls: Vec::new(),
             joins: BTreeMap::new(),
             log: None,
@@ -321,10 +323,14 @@ impl World {
         let database = state.database;
         let uses_witness = state.uses_witness;
         let rejoin = state.rejoin.take();
+        let mut machine = Membership::new(Config::lan(), me, self.rng.random());
+        if self.keeps_memory {
+            machine.keep_memory();
+        }
         self.processes.push(Process {
             host,
             database,
-            machine: Membership::new(Config::lan(), me, self.rng.random()),
+            machine,
             is_excused: false,
             has_withdrawn: false,
             access: StorageAccess::new(&Config::lan()),

@@ -1,8 +1,11 @@
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use gristmill_messages::logging;
 use gristmill_transport::watch;
 use tokio::time::Instant;
+
+const AWAITS_BACKEND: &str = "it has stalled, and must read the storage backend to rule out a takeover";
 
 /// The time until which other members cannot have evicted this node, and no other cluster can have taken over its
 /// storage backend. Grains start no work after that: the process may have stalled, and they may be active elsewhere.
@@ -12,6 +15,7 @@ pub(crate) struct Lease {
     /// The first of the expiries, in nanoseconds since `created`. Each read of a grain needs it, and taking the lock of
     /// the channel would write to memory that all threads share.
     end: AtomicU64,
+    awaits_backend: AtomicBool,
 }
 
 #[derive(Clone, Copy)]
@@ -34,7 +38,12 @@ impl Lease {
         let created = Instant::now();
         let never = created + Self::FOREVER;
         let expiries = watch::Sender::new(Expiries { membership: never, storage: never });
-        Self { expiries, created, end: AtomicU64::new(nanoseconds(Self::FOREVER)) }
+        Self {
+            expiries,
+            created,
+            end: AtomicU64::new(nanoseconds(Self::FOREVER)),
+            awaits_backend: AtomicBool::new(false),
+        }
     }
 
     /// Whether the lease is valid. Call this with the current time, immediately before starting work. `known` caches
@@ -74,6 +83,18 @@ impl Lease {
     /// Sets the expiry that the ownership of the storage backend grants.
     pub(crate) fn set_for_storage(&self, end: Instant) {
         self.update(|ends| std::mem::replace(&mut ends.storage, end) != end);
+    }
+
+    /// Records whether the ownership grants no lease until the backend is available.
+    pub(crate) fn set_awaits_backend(&self, awaits: bool) {
+        if !self.awaits_backend.swap(awaits, Ordering::SeqCst) && awaits {
+            logging::warn!(reason = AWAITS_BACKEND, "this member is paused");
+        }
+    }
+
+    /// Explains that pause while it lasts.
+    pub(crate) fn storage_pause(&self) -> Option<&'static str> {
+        self.awaits_backend.load(Ordering::SeqCst).then_some(AWAITS_BACKEND)
     }
 
     /// `change` returns whether it has changed anything.

@@ -7,6 +7,7 @@ use gristmill_core::membership::{
     Config, ContactFailure, Effect, Event, Input, JoinAnswer, Membership, Message, Phase, Quarantine, Record,
     SendFailure,
 };
+use gristmill_core::ownership::DiscardScope;
 use gristmill_core::topology::TopologyUpdated;
 use gristmill_core::{Address, MemberStatus, Outbox, RequestId};
 use gristmill_messages::cluster::TopologyRequest;
@@ -66,6 +67,9 @@ impl Actor for MemberListActor {
             let with_grains =
                 node.me.kinds.iter().filter(|kind| !is_marker(kind.as_str()) && kind.as_str() != WITNESS_KIND);
             membership.warm_up(node.config.warm_up, with_grains.cloned().collect());
+        }
+        if node.config.hosting.keeps_memory {
+            membership.keep_memory();
         }
         Ok(MemberListState {
             membership,
@@ -459,7 +463,7 @@ impl MemberListState {
             && let Some(parts) = node.parts()
         {
             let topology = updated.as_ref().map_or(&last, |updated| &updated.topology);
-            parts.directory.discard(node, Some(topology.version()));
+            parts.directory.discard(node, DiscardScope::All, Some(topology.version()));
         }
         if let Some(updated) = updated {
             self.publish_topology(updated);

@@ -8,6 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use fnv::FnvHashMap;
+use gristmill_core::ownership::DiscardScope;
 use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEffect, InternalEvent, InternalInput};
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
 use gristmill_core::placement::deactivation::{Cause, Phase, Start};
@@ -392,13 +393,14 @@ impl Activator for Directory {
         self.step(node, InternalInput::DeactivateOnRequest(activation));
     }
 
-    fn discard(&self, node: &Arc<Node>, merge: Option<TopologyVersion>) {
+    fn discard(&self, node: &Arc<Node>, scope: DiscardScope, merge: Option<TopologyVersion>) {
         // The caller may be on the control thread, where no task of a grain must run.
         let _runtime = enter_unless_current(&node.runtime);
         self.with(node, |inner| {
             // The library's other grains keep no stored state in memory.
             let may_be_stale = |kind: &str| !is_reserved_kind(kind) || kind == STORED_TOPIC_KIND;
-            let kinds = inner.kinds.keys().filter(|kind| may_be_stale(kind.as_str())).cloned().collect();
+            let in_scope = inner.kinds.values().filter(|kind| scope == DiscardScope::All || !kind.is_movable);
+            let kinds = in_scope.map(Kind::name).filter(|kind| may_be_stale(kind.as_str())).cloned().collect();
             inner.step(node, InternalInput::Discard { kinds, merge })
         });
     }

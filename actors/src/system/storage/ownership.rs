@@ -52,6 +52,7 @@ impl OwnershipDriver {
             process: this_process(),
             poll_interval: poll_interval(&node),
             allows_split_brain: node.config.downing == Downing::Off,
+            keeps_memory: node.config.hosting.keeps_memory,
         };
         let machine = Ownership::new(config, node.clock.now(), random());
         let now = Instant::now();
@@ -120,6 +121,7 @@ impl OwnershipDriver {
             self.perform(effect);
         }
         self.node.lease.set_for_storage(self.node.clock.instant(self.machine.lease()));
+        self.node.lease.set_awaits_backend(self.machine.awaits_backend());
         for event in out.drain_events() {
             match event {
                 Event::Challenged(by) => {
@@ -151,9 +153,9 @@ impl OwnershipDriver {
                 };
                 self.operation = write.boxed();
             }
-            Effect::Discard => {
+            Effect::Discard(scope) => {
                 if let Some(parts) = node.parts() {
-                    parts.directory.discard(&node, None);
+                    parts.directory.discard(&node, scope, None);
                 }
             }
         }

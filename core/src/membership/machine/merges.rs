@@ -12,7 +12,7 @@ impl Membership {
     /// Examines a change to the record of a member, before its suspicion is updated.
     pub(super) fn detect_merge(&mut self, id: MemberId, change: &Merged) {
         let is_merge = match change.from {
-            // A joiner introduces itself to every member before it is up.
+            // A joiner introduces itself to every member, and to the other joiners, before it is up.
             None => self.cx.table.get_live(id).is_some_and(|record| record.stage() >= Stage::Up),
             // This node has not evicted the other side of a partition, which may have evicted and forgotten it.
             Some(MemberStatus::Suspect) if change.to != MemberStatus::Suspect || change.rewritten => {

@@ -26,7 +26,7 @@ impl Membership {
         if id == self.cx.me() {
             return self.merge_own_record(record);
         }
-        if own_finding.is_none() && self.awaits_verdict(record) {
+        if own_finding.is_none() && (self.awaits_verdict(record) || self.was_evicted_long_ago(record)) {
             return false;
         }
 
@@ -57,13 +57,14 @@ impl Membership {
     fn queue_broadcast(&mut self, id: MemberId, to: MemberStatus, is_own: bool) {
         // A joining node is not part of any topology yet.
         self.changed |= to != MemberStatus::Joining;
+        let is_awaited = |it: &Arc<Record>| it.stage() >= Stage::Up || self.joining.needs_introduction(it, &self.cx);
         if self.cx.phase != Phase::Joining {
             let kind = if to == MemberStatus::Suspect { UpdateKind::Suspicion } else { UpdateKind::Ordinary };
             self.cx.broadcasts.add(id, kind);
             if is_own {
                 self.cx.timers.schedule(Task::Gossip, self.cx.now);
             }
-        } else if self.cx.table.get_live(id).is_some_and(|record| record.stage() >= Stage::Up) {
+        } else if self.cx.table.get_live(id).is_some_and(is_awaited) {
             // A joiner need not gossip what the members sent it, but it must reach each of them.
             self.cx.send(id, Body::Ping { sequence: ProbeSequence::POLL });
         }

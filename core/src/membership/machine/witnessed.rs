@@ -36,11 +36,21 @@ pub(super) struct Witnessed {
     paused_since: Option<Timestamp>,
     /// The pause was reported with [`Event::Isolated`].
     is_reported: bool,
+    /// Set by [`Membership::keep_memory`].
+    keeps_memory: bool,
 }
 
-/// Queries for the driver of a node that hosts [`witness::KIND`](crate::membership::witness::KIND).
+/// Methods for the driver of a node that hosts [`witness::KIND`](crate::membership::witness::KIND).
 #[doc(hidden)]
 impl Membership {
+    /// Declares that grains of this node have state that exists nowhere else. While the witness is in charge, the node
+    /// then stays paused until it regains its lease or learns of its eviction.
+    pub const fn keep_memory(&mut self) {
+        if let Some(witnessed) = &mut self.witnessed {
+            witnessed.keeps_memory = true;
+        }
+    }
+
     /// Whether all members use the witness, so that it alone decides on evictions.
     #[must_use]
     pub const fn is_witness_in_charge(&self) -> bool {
@@ -248,6 +258,17 @@ impl Membership {
         awaits
     }
 
+    /// Whether gossip would bring back a member whose tombstone has expired. A sender that cannot read the roster knows
+    /// of no eviction, however old.
+    pub(super) fn was_evicted_long_ago(&self, record: &Record) -> bool {
+        self.cx.is_witness_in_charge
+            && self.cx.phase != Phase::Joining
+            && self.cx.table.get(record.id()).is_none()
+            && !record.is_gone()
+            && uses_witness(record.member())
+            && !self.may_belong(record)
+    }
+
     /// Whether this node may acknowledge the member's pings, which may renew that member's lease.
     pub(super) fn may_answer(&mut self, member: MemberId) -> bool {
         !self.needs_verdict(member) || self.witnessed.as_mut().is_some_and(|it| it.witness.may_answer(member, &self.cx))
@@ -307,7 +328,7 @@ impl Membership {
         }
     }
 
-    /// Reports a lasting pause, and stops this node if the pause does not end.
+    /// Reports a lasting pause, and stops this node if the pause does not end and a restart loses nothing.
     fn watch_lease(&mut self) {
         if !self.cx.may_run_grains() {
             return;
@@ -328,7 +349,8 @@ impl Membership {
             witnessed.is_reported = is_lasting;
             self.cx.out.event(if is_lasting { Event::Isolated } else { Event::IsolationEnded });
         }
-        if now.since(since) >= config.quarantine_ttl {
+        let may_wait = witnessed.keeps_memory && self.cx.is_witness_in_charge;
+        if !may_wait && now.since(since) >= config.quarantine_ttl {
             self.fence(Fence::of_witness(since));
         }
     }

@@ -183,7 +183,8 @@ fn seeds_may_be_aliases_of_members() {
 fn a_joiner_is_up_when_all_members_have_answered() {
     let mut node = start(&["host:2"]);
     node.answer(1, "host:2", accepted([up(B), up(C), record(D, 0, Stage::Joining)]));
-    assert_eq!(node.bodies(), [(B, POLL), (C, POLL)]);
+    assert_eq!(node.bodies(), [(B, POLL), (C, POLL), (D, POLL)]);
+    node.receive(2, D, vec![], Body::PingAck { sequence: ProbeSequence::POLL });
     node.receive(2, B, vec![], Body::PingAck { sequence: ProbeSequence::POLL });
     assert!(!node.has_joined(), "one is missing");
     node.run_to(200);
@@ -488,4 +489,23 @@ fn cut_off_node_keeps_trying_to_rejoin() {
     assert_eq!(node.membership.phase(), Phase::Joining);
     node.run_to(10_000);
     assert!(matches!(node.events.last(), Some(Event::JoinFailed(JoinError::NoSeedAnswered { .. }))));
+}
+
+#[test]
+fn a_joiner_waits_briefly_for_other_joiners() {
+    let ack = || Body::PingAck { sequence: ProbeSequence::POLL };
+    let table = || accepted([up(B), record(C, 0, Stage::Joining)]);
+    for answers in [true, false] {
+        let mut node = start(&["host:2"]);
+        node.answer(1, "host:2", table());
+        assert_eq!(node.bodies(), [(B, POLL), (C, POLL)]);
+        node.receive(2, B, vec![], ack());
+        assert!(!node.has_joined());
+        if answers {
+            node.receive(3, C, vec![], ack());
+        } else {
+            node.answer(501, "host:2", table());
+        }
+        assert!(node.has_joined());
+    }
 }

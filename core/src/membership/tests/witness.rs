@@ -247,3 +247,28 @@ fn member_without_the_witness_brings_back_the_majority() {
     this.time_until(&[], |this| this.node.membership.phase() == Phase::Stopped);
     assert!(this.roster.lists(ME), "the minority fenced itself");
 }
+
+#[test]
+fn a_member_with_memory_stays_paused_until_it_reads() {
+    for is_evicted in [false, true] {
+        let mut member = Witnessed::among(&[B]);
+        member.node.membership.keep_memory();
+        member.is_down = true;
+        member.run(200_000, &[]);
+        assert!(member.node.membership.phase() == Phase::Up && !member.holds_lease());
+        assert!(!member.node.membership.may_be_forgotten(at(member.now)), "it must be able to refute a suspicion");
+
+        member.edit(|roster| roster.members.retain(|entry| entry.id != ME || !is_evicted));
+        member.is_down = false;
+        member.run(200_400, &[]);
+        assert_eq!(member.node.membership.phase() == Phase::Stopped, is_evicted);
+        assert_eq!(member.holds_lease(), !is_evicted);
+    }
+}
+
+#[test]
+fn gossip_does_not_bring_back_an_unlisted_member() {
+    let mut member = Witnessed::among(&[B]);
+    member.node.gossip(member.now, B, vec![witnessed(C, 1, Stage::Up)]);
+    assert_eq!(member.node.status(C), None);
+}

@@ -28,8 +28,8 @@ impl OwnershipState {
                 self.conflict_at = Some(environment.now);
             }
             match (self.bug, &mut effect) {
-                (Some(Bug::TrustsUnreadRecord), Effect::Discard) if has_failed => continue,
-                (Some(Bug::IgnoresGeneration), Effect::Discard) if !is_paused => continue,
+                (Some(Bug::TrustsUnreadRecord), Effect::Discard(_)) if has_failed => continue,
+                (Some(Bug::IgnoresGeneration), Effect::Discard(_)) if !is_paused => continue,
                 (Some(Bug::HidesConflicts), Effect::Write(_, owners)) => owners.conflicts = 0,
                 _ => {}
             }

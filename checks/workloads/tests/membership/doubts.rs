@@ -1,0 +1,109 @@
+//! A member that only doubts its standing keeps its movable state and its unsaved changes.
+
+mod rooms;
+
+use std::time::Duration;
+
+use gristmill::{ClusterEvent, GrainClient as _, Unhealthy};
+use gristmill_testkit::internal::{Action, Event, Fault, Internals as _, run_once, seeds_or};
+use gristmill_testkit::{World, WorldBuilder};
+use tokio::time::sleep;
+
+use self::rooms::{GRAINS, RoomClient, SECOND, kinds, report, visit};
+
+fn builders() -> [WorldBuilder; 2] {
+    [World::builder(), World::builder().without_witness()]
+}
+
+fn has_seen(world: &World, matches: impl Fn(&ClusterEvent) -> bool) -> bool {
+    world.history_from(0).iter().any(|entry| matches!(&entry.event, Event::Cluster(event) if matches(event)))
+}
+
+#[test]
+fn concurrent_joins_reset_no_room() {
+    for seed in seeds_or(6) {
+        run_once(World::builder().without_witness(), seed, async |world| {
+            let client = world.start(4, kinds()).await;
+            for member in 1..4 {
+                sleep(2 * SECOND).await;
+                world.inject(Fault::new(Action::Crash, member, 3600 * SECOND));
+            }
+            sleep(2 * SECOND).await;
+            assert_eq!(visit(&client).await, [1; GRAINS]);
+            for member in 1..4 {
+                world.start_now(member);
+            }
+            world.await_recovery().await;
+            assert_eq!(visit(&client).await, [2; GRAINS], "seed {seed}");
+        });
+    }
+}
+
+#[test]
+fn stall_during_an_outage_loses_nothing() {
+    for (members, stall) in [(3, SECOND * 3 / 2), (3, 4 * SECOND), (1, 20 * SECOND)] {
+        for builder in builders() {
+            run_once(builder, 1, async |world| {
+                let client = world.start(members, kinds()).await;
+                visit(&client).await;
+                report(&client).await;
+                world.inject(Fault::new(Action::Outage, 0, stall + 30 * SECOND));
+                sleep(2 * SECOND).await;
+                report(&client).await;
+                world.inject(Fault::new(Action::Stall, 0, stall));
+                sleep(stall + 5 * SECOND).await;
+                assert_eq!(visit(&client).await, [2; GRAINS]);
+                world.await_recovery().await;
+                sleep(10 * SECOND).await;
+                assert_eq!(visit(&client).await, [3; GRAINS]);
+                assert_eq!(report(&client).await, [3; GRAINS]);
+            });
+        }
+    }
+}
+
+#[test]
+fn stall_that_may_hide_a_takeover_pauses_the_member() {
+    for builder in builders() {
+        run_once(builder, 1, async |world| {
+            let client = world.start(1, kinds()).await;
+            let health = async || world.spawn_on(0, async |context| context.health()).await.unwrap();
+            visit(&client).await;
+            world.inject(Fault::new(Action::Stall, 0, 10 * SECOND));
+            sleep(9 * SECOND).await;
+            world.inject(Fault::new(Action::Outage, 0, 15 * SECOND));
+            sleep(5 * SECOND).await;
+            RoomClient::new(&client, "0").visits().await.unwrap_err();
+            assert!(matches!(health().await, Err(Unhealthy::Isolated(_))));
+            world.await_recovery().await;
+            assert_eq!(visit(&client).await, [2; GRAINS]);
+            assert_eq!(health().await, Ok(()));
+        });
+    }
+}
+
+#[test]
+fn crash_in_a_long_outage_costs_only_that_member() {
+    for outage in [75, 130].map(Duration::from_secs) {
+        run_once(World::builder(), 1, async |world| {
+            let client = world.start(3, kinds()).await;
+            let crashed = world.spawn_on(2, async |context| context.id()).await.unwrap();
+            let survives = |kind, number: usize| client.owner((kind, &*number.to_string())).unwrap().id != crashed;
+            let visits: Vec<_> = (0..GRAINS).map(|it| if survives(RoomClient::KIND, it) { 2 } else { 1 }).collect();
+            let reports: Vec<_> = (0..GRAINS).map(|it| if survives("truck", it) { 3 } else { 2 }).collect();
+            visit(&client).await;
+            report(&client).await;
+            sleep(2 * SECOND).await;
+
+            world.inject(Fault::new(Action::Outage, 0, outage));
+            sleep(SECOND).await;
+            report(&client).await;
+            world.inject(Fault::new(Action::Crash, 2, SECOND));
+            sleep(outage).await;
+            world.await_recovery().await;
+            assert!(!has_seen(world, |event| matches!(event, ClusterEvent::Fenced { .. })));
+            assert_eq!(visit(&client).await, visits);
+            assert_eq!(report(&client).await, reports);
+        });
+    }
+}
