@@ -304,6 +304,13 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
         false
     }
 
+    /// Identifies the running database, whatever the login. Backends with the same fingerprint see each other's writes,
+    /// so a copy has another one. It may change when the server restarts.
+    #[doc(hidden)]
+    fn fingerprint(&self) -> StorageFuture<'_, Option<String>> {
+        Box::pin(ready(Ok(None)))
+    }
+
     /// Returns the number of connections that are in use, and their limit, if the backend has a pool.
     #[doc(hidden)]
     fn connection_usage(&self) -> Option<(usize, usize)> {

@@ -20,3 +20,7 @@ pub(crate) mod placement {
 pub(crate) mod statistics {
     include!("../../generated/statistics.rs");
 }
+
+pub(crate) mod witness {
+    include!("../../generated/witness.rs");
+}

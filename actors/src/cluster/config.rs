@@ -12,7 +12,7 @@ use std::time::Duration;
 use gristmill_core::membership::Downing;
 use gristmill_core::topology::Topology;
 use gristmill_core::{Address, KindName};
-use gristmill_messages::logging;
+use gristmill_messages::{MemberId, logging};
 use gristmill_storage::GrainStorage;
 use gristmill_transport::{Certificates, Network, Secret, Security, TcpNetwork, TransportConfig};
 
@@ -80,6 +80,7 @@ impl ClusterConfig {
                     timing: Timing::lan(),
                     downing: Downing::default(),
                     witness: false,
+                    same_database_as: None,
                     on_eviction: OnEviction::default(),
                     warm_up: Duration::ZERO,
                     request_timeout: Duration::from_secs(5),
@@ -315,6 +316,19 @@ impl ClusterConfigBuilder {
     #[doc(alias = "split brain", alias = "discovery", alias = "quorum")]
     pub const fn witness(mut self) -> Self {
         self.config.settings.witness = true;
+        self
+    }
+
+    /// Confirms that this node uses the database of a running member, or the one that has replaced it for good.
+    ///
+    /// Members that have lost their [`witness`](Self::witness) hand their movable state and unsaved changes over to a
+    /// new node that has it. If the node cannot prove that its database is no copy, its start fails with the id to pass
+    /// here. The setting has no effect once the witness no longer lists that member.
+    ///
+    /// **On a copy whose original is still in use, this sends the cluster's writes to the copy.**
+    #[doc(alias = "credentials", alias = "password rotation")]
+    pub const fn same_database_as(mut self, member: MemberId) -> Self {
+        self.config.settings.same_database_as = Some(member);
         self
     }
 

@@ -32,7 +32,7 @@ use crate::runtime::tasks::Tasks;
 use crate::system::cpu::watch_cpu;
 use crate::system::gossip::GossipActor;
 use crate::system::links::watch_links;
-use crate::system::member_list::{FollowerActor, MemberListActor};
+use crate::system::member_list::{FollowerActor, MemberListActor, join_with_proxy_offers};
 use crate::system::placement::{
     Directory, PidCacheActor, PlacementActor, enforce_memory_budget, keep_singletons_active,
 };
@@ -176,7 +176,8 @@ impl Instance {
         let discovered = addresses.await.map_err(|_| failed("provider", "it stopped unexpectedly"))?;
 
         let seeds = choose_seeds(&node, discovered, known).await?;
-        let joined = parts.member_list.ask(|joined| MemberListMessage::Start { seeds, cut_off, joined }).await;
+        let join = async { parts.member_list.ask(|joined| MemberListMessage::Start { seeds, cut_off, joined }).await };
+        let joined = Box::pin(join_with_proxy_offers(&node, join)).await?;
         if let Err(error) = joined.ok_or_else(|| failed("member list", "it stopped unexpectedly"))? {
             return Err(join_failed(&node, error).await);
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use gristmill_core::membership::Downing;
 use gristmill_core::request::RetryPolicy;
 use gristmill_core::{KindName, gossip, membership};
-use gristmill_messages::ClusterIdentity;
+use gristmill_messages::{ClusterIdentity, MemberId};
 
 use crate::call::trace::Propagator;
 use crate::node::index::AnyIndex;
@@ -26,6 +26,7 @@ pub(crate) struct Settings {
     pub(crate) downing: Downing,
     /// The storage backend lists the members and decides which of them continue.
     pub(crate) witness: bool,
+    pub(crate) same_database_as: Option<MemberId>,
     pub(crate) on_eviction: OnEviction,
     /// Zero after a rejoin.
     pub(crate) warm_up: Duration,

@@ -88,6 +88,11 @@ impl Store {
         self.shared.backend.locks_missing_records()
     }
 
+    /// `None` if the backend has no fingerprint, or cannot tell it in time.
+    pub(crate) async fn fingerprint(&self, limit: Duration) -> Option<String> {
+        tokio::time::timeout(limit, self.shared.backend.fingerprint()).await.ok()?.ok()?
+    }
+
     pub(crate) fn has_control_connection(&self) -> bool {
         self.shared.backend.has_control_connection()
     }

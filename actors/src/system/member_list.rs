@@ -6,8 +6,11 @@
 
 mod actor;
 mod follower;
+mod offers;
+mod proxy;
 mod publish;
 mod witness;
 
 pub(crate) use self::actor::MemberListActor;
 pub(crate) use self::follower::FollowerActor;
+pub(crate) use self::offers::join_with_proxy_offers;

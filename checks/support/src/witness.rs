@@ -5,6 +5,7 @@ pub mod database;
 pub mod deployment;
 pub mod grains;
 pub mod history;
+mod memory;
 pub mod program;
 pub mod replica;
 mod stress;

@@ -20,7 +20,7 @@
 //! - A joining node forms the cluster if it is the only entry. If it cannot join the listed members, it *challenges*
 //!   them with a motion against all, which any live member clears.
 //! - A member that alone cannot read the backend leaves gracefully (`access`).
-//! - A member that cannot read it may have a joining node perform its operations. The driver arranges that.
+//! - A member that cannot read it may have another node perform its operations. The driver arranges that.
 //! - A client finds the members through the roster too (`query`).
 //! - While some members lack the witness, the rules of `partition` apply in addition.
 //!

@@ -162,6 +162,10 @@ impl GrainStorage for MemoryStorage {
         })
     }
 
+    fn fingerprint(&self) -> StorageFuture<'_, Option<String>> {
+        Box::pin(async { Ok(Some(format!("{:p}", self.0))) })
+    }
+
     fn locks_missing_records(&self) -> bool {
         true
     }

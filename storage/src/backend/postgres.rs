@@ -717,6 +717,16 @@ impl GrainStorage for PostgresStorage {
         Box::pin(listing::count_names(self, kind))
     }
 
+    fn fingerprint(&self) -> StorageFuture<'_, Option<String>> {
+        // A physical copy keeps all ids, including the system identifier, but runs in another server process.
+        const FINGERPRINT: &str = "SELECT concat_ws(' ', extract(epoch FROM pg_postmaster_start_time()), oid,
+            'gristmill_state'::regclass::oid) FROM pg_database WHERE datname = current_database()";
+        Box::pin(async move {
+            let rows = self.database.read(Scope::Local, FINGERPRINT, Vec::new()).await?;
+            Ok(rows.first().map(|row| row.get(0)))
+        })
+    }
+
     fn locks_missing_records(&self) -> bool {
         true
     }

@@ -244,6 +244,10 @@ impl GrainStorage for FaultyStorage {
         self.run(StorageOperation::Other { method: "load_many" }, |backend| backend.load_many(kind, names))
     }
 
+    fn fingerprint(&self) -> StorageFuture<'_, Option<String>> {
+        self.backend.fingerprint()
+    }
+
     fn locks_missing_records(&self) -> bool {
         self.backend.locks_missing_records()
     }

@@ -69,6 +69,10 @@ impl GrainStorage for WiredStorage {
         fn check_configuration() -> Vec<String>;
     }
 
+    fn fingerprint(&self) -> StorageFuture<'_, Option<String>> {
+        self.backend.fingerprint()
+    }
+
     fn locks_missing_records(&self) -> bool {
         self.backend.locks_missing_records()
     }

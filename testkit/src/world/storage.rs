@@ -139,6 +139,11 @@ impl GrainStorage for SimulatedStorage {
         self.request(Vec::new(), move |backend| complete(backend.due_reminders(now, again, limit)))
     }
 
+    fn fingerprint(&self) -> StorageFuture<'_, Option<String>> {
+        // A world has one database.
+        Box::pin(async { Ok(Some("world".into())) })
+    }
+
     fn locks_missing_records(&self) -> bool {
         true
     }

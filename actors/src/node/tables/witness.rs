@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwapOption;
+use gristmill_core::Member;
 use gristmill_core::membership::Config;
 use gristmill_core::membership::witness::{AccessCheck, StorageAccess};
 use gristmill_messages::logging;
@@ -15,6 +16,8 @@ pub(crate) struct WitnessStatus {
     is_in_charge: AtomicBool,
     outage: ArcSwapOption<String>,
     read_error: ArcSwapOption<String>,
+    fingerprint: ArcSwapOption<String>,
+    proxy: Mutex<Option<Member>>,
     read_begun: Notify,
     access: Mutex<StorageAccess>,
 }
@@ -25,6 +28,8 @@ impl WitnessStatus {
             is_in_charge: AtomicBool::new(false),
             outage: ArcSwapOption::empty(),
             read_error: ArcSwapOption::empty(),
+            fingerprint: ArcSwapOption::empty(),
+            proxy: Mutex::default(),
             read_begun: Notify::new(),
             access: Mutex::new(StorageAccess::new(config)),
         }
@@ -69,6 +74,32 @@ impl WitnessStatus {
 
     pub(crate) fn set_read_error(&self, error: Option<String>) {
         self.read_error.store(error.map(Arc::new));
+    }
+
+    /// Whether the backend had this fingerprint when it last responded. Only a member that keeps memory records it.
+    pub(crate) fn had_fingerprint(&self, fingerprint: &str) -> bool {
+        self.fingerprint.load().as_deref().is_some_and(|own| own == fingerprint)
+    }
+
+    pub(crate) fn set_fingerprint(&self, fingerprint: String) {
+        self.fingerprint.store(Some(Arc::new(fingerprint)));
+    }
+
+    /// The node that reads and writes the roster for this member, until it fails or a read without it succeeds.
+    pub(crate) fn proxy(&self) -> Option<Member> {
+        lock(&self.proxy).clone()
+    }
+
+    /// The node must use this member's database.
+    pub(crate) fn use_proxy(&self, proxy: Member) {
+        let address = proxy.address.clone();
+        if lock(&self.proxy).replace(proxy).is_none() {
+            logging::info!(%address, "this member reaches the witness through another node");
+        }
+    }
+
+    pub(crate) fn forget_proxy(&self, proxy: &Member) {
+        lock(&self.proxy).take_if(|current| current.id == proxy.id);
     }
 
     /// The result of the access checks so far.

@@ -9,7 +9,7 @@ use gristmill_core::membership::{
 };
 use gristmill_core::ownership::DiscardScope;
 use gristmill_core::topology::TopologyUpdated;
-use gristmill_core::{Address, MemberStatus, Outbox, RequestId};
+use gristmill_core::{Address, Member, MemberStatus, Outbox, RequestId};
 use gristmill_messages::cluster::TopologyRequest;
 use gristmill_messages::membership as wire;
 use gristmill_messages::remote::SystemActor;
@@ -27,6 +27,7 @@ use crate::runtime::hash::HashSet;
 use crate::runtime::tasks::{Tasks, spawn_boxed};
 use crate::runtime::timer::Timer;
 use crate::system::links::{LinksRequest, answer_survey};
+use crate::system::member_list::proxy::{OfferAnswer, ProxyOffer, ProxyOfferResponse, RosterRequest, RosterResponse};
 use crate::system::member_list::publish::publish;
 use crate::system::member_list::witness::RosterStore;
 use crate::telemetry::event::{ClusterEvent, FenceReason};
@@ -112,7 +113,12 @@ impl Actor for MemberListActor {
             }
             MemberListMessage::Witness(outcome) => {
                 state.step(&myself, InternalInput::OperationCompleted(outcome));
-                state.node.witness.set_outage(state.membership.witness_outage());
+                // A proxy hides the outage from the machine.
+                let read_error = state.node.witness.read_error();
+                state
+                    .node
+                    .witness
+                    .set_outage(state.membership.witness_outage().or(read_error.as_deref().map(String::as_str)));
             }
             MemberListMessage::Panicked(panic) => return Err(panic.into()),
             MemberListMessage::FromPeer(request) => state.receive(&myself, request),
@@ -145,6 +151,10 @@ impl MemberListState {
             refuse_unknown(&self.node, request);
         } else if request.is::<wire::StorageAccessRequest>() {
             self.answer_storage_access(request);
+        } else if request.is::<ProxyOffer>() {
+            self.answer_offer(request);
+        } else if request.is::<RosterRequest>() {
+            self.act_as_proxy(request);
         } else if request.is::<LinksRequest>() {
             answer_survey(&self.node, request);
         } else if request.is::<wire::JoinRequest>() {
@@ -159,6 +169,31 @@ impl MemberListState {
         let is_stable =
             has_access && self.membership.phase() == Phase::Up && !self.node.departure.has_stopped_serving();
         request.answer(&wire::StorageAccessResponse { is_stable });
+    }
+
+    fn answer_offer(&self, request: PeerRequest) {
+        let Ok(offer) = request.decode::<ProxyOffer>() else {
+            refuse_unknown(&self.node, request);
+            return;
+        };
+        let answer = offer.answer(&self.node, self.membership.phase());
+        if answer == OfferAnswer::Accepted {
+            self.node.witness.use_proxy(Member::new(request.from, offer.address, []));
+        }
+        request.answer(&ProxyOfferResponse { answer: answer.into() });
+    }
+
+    /// The request keeps its permit of the inbox, which bounds the number of these tasks.
+    fn act_as_proxy(&self, request: PeerRequest) {
+        let operation = request.decode().ok().and_then(RosterRequest::into_operation);
+        let Some((operation, witness)) = operation.zip(self.witness.clone()) else {
+            refuse_unknown(&self.node, request);
+            return;
+        };
+        spawn_boxed(async move {
+            let outcome = witness.perform(operation).await;
+            request.answer(&RosterResponse::of(outcome));
+        });
     }
 
     fn receive_join(&mut self, myself: &ActorRef<MemberListMessage>, request: PeerRequest) {

@@ -8,6 +8,7 @@ use gristmill_storage::internal::version;
 use gristmill_storage::{Record, StorageError};
 use tokio::time::{Duration, Instant, sleep, timeout_at};
 
+use super::proxy::perform_through;
 use crate::node::Node;
 use crate::node::store::ControlStore;
 use crate::runtime::sync::lock;
@@ -35,8 +36,32 @@ impl RosterStore {
         })
     }
 
-    /// Performs an operation of a member, and records the result of a read for its access check.
+    /// Performs an operation of a member, through its proxy if it has one.
     pub(super) async fn perform_for(&self, member: &Node, operation: Operation) -> OperationOutcome {
+        let Some(proxy) = member.witness.proxy() else { return self.perform_directly(member, operation).await };
+        let deadline = Instant::now() + self.timeout;
+
+        // A read tries the backend first, but not for so long that the lease would expire.
+        let is_read = operation == Operation::Load;
+        let proxied = async {
+            if is_read {
+                sleep(self.interval / 2).await;
+            }
+            perform_through(&proxy, member, operation, deadline).await
+        };
+        let outcome = tokio::select! {
+            biased;
+            read @ OperationOutcome::Stored { .. } = self.perform_directly(member, Operation::Load), if is_read => read,
+            outcome = proxied => outcome,
+        };
+        if member.witness.read_error().is_none() || matches!(outcome, OperationOutcome::Failed(_)) {
+            member.witness.forget_proxy(&proxy);
+        }
+        outcome
+    }
+
+    /// Records the result of a read for the member's access check.
+    async fn perform_directly(&self, member: &Node, operation: Operation) -> OperationOutcome {
         let is_read = operation == Operation::Load;
         if is_read && self.storage.has_reserved_connection() {
             member.witness.announce_read();
@@ -49,7 +74,7 @@ impl RosterStore {
         outcome
     }
 
-    async fn perform(&self, operation: Operation) -> OperationOutcome {
+    pub(super) async fn perform(&self, operation: Operation) -> OperationOutcome {
         let deadline = Instant::now() + self.timeout;
         let storage = self.storage.until(deadline);
         let performed = async {

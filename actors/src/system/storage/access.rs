@@ -28,8 +28,12 @@ pub(super) async fn watch_access(node: Arc<Node>, storage: Store) {
     let mut checks = Checks::new(&node, &storage);
     loop {
         if let Err(reason) = checks.next(roster_access(&node, &storage)).await
-            && should_withdraw(&node).await
+            && let Some(successor) = find_successor(&node).await
         {
+            // Acks cannot renew its lease if another member has failed meanwhile.
+            if node.config.hosting.keeps_memory {
+                node.witness.use_proxy(successor);
+            }
             node.withdraw(Fault::Storage, reason);
             return;
         }
@@ -99,10 +103,11 @@ async fn read(storage: &Store, limit: Duration) -> Result<(), String> {
     }
 }
 
-async fn should_withdraw(node: &Node) -> bool {
+/// If this member should withdraw, returns one of those that have access.
+async fn find_successor(node: &Node) -> Option<Member> {
     let access = node.witness.access();
     if !access.is_lost(node.clock.now()) || !node.witness.is_in_charge() || node.departure.has_stopped_serving() {
-        return false;
+        return None;
     }
     let kinds: Vec<_> = node.me.kinds.iter().filter(|kind| !is_marker(kind.as_str())).cloned().collect();
 
@@ -113,10 +118,10 @@ async fn should_withdraw(node: &Node) -> bool {
     while let Some(answer) = answers.next().await {
         stable.extend(answer);
         if access.should_withdraw(node.clock.now(), &kinds, &stable) {
-            return true;
+            return stable.pop();
         }
     }
-    false
+    None
 }
 
 /// Returns the member if it reports stable access in time.

@@ -16,7 +16,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest time that startup waits for an unresponsive backend.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Logs new warnings. If the backend does not respond, the previous warnings are kept.
+/// Logs new warnings, and records the fingerprint. If the backend does not respond, the previous ones are kept.
 ///
 /// # Errors
 /// Returns the reason that the backend cannot work, which is also recorded as a warning.
@@ -32,6 +32,12 @@ pub(crate) async fn check(node: &Node, storage: &Store) -> Result<(), String> {
     let before = node.checks.replace_storage_warnings(Arc::clone(&warnings));
     for warning in warnings.iter().filter(|warning| !before.contains(warning)) {
         logging::warn!("{warning}");
+    }
+    if node.config.witness
+        && node.config.hosting.keeps_memory
+        && let Some(fingerprint) = storage.fingerprint(CHECK_TIMEOUT).await
+    {
+        node.witness.set_fingerprint(fingerprint);
     }
     works
 }

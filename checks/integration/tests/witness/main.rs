@@ -10,6 +10,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 mod crashes;
+mod credentials;
 mod databases;
 mod guide;
 mod oracle;

@@ -55,6 +55,11 @@ impl Database {
         self.runtime.block_on(self.server.restart());
     }
 
+    pub fn execute(&self, statements: &str) {
+        let session = self.runtime.block_on(self.server.session(NAME));
+        self.runtime.block_on(session.batch_execute(statements)).unwrap();
+    }
+
     /// Runs a statement in a transaction that stays open.
     pub fn begin(&self, statement: &str) -> Client {
         let session = self.runtime.block_on(self.server.session(NAME));

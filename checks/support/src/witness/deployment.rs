@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::database::{self, Database};
 use super::history::History;
-use super::program::{DATABASE, DEADLINE, LISTEN, SEEDS, STRESS, WORKERS};
+use super::program::{DATABASE, DEADLINE, LISTEN, MEMORY, SEEDS, STRESS, WORKERS};
 use super::replica::Replica;
 use crate::lab::Lab;
 use crate::process::{self, Node};
@@ -18,6 +18,8 @@ pub struct Deployment<'a> {
     /// The number of worker threads of those nodes. With one, `pause` cannot stop a turn that has been admitted but has
     /// not read the clock yet, which the oracle would take for a turn that began after the pause.
     pub workers: usize,
+    /// Whether those members also host movable and write-behind kinds.
+    pub keeps_memory: bool,
     is_stressed: bool,
     /// All processes, including those that have ended.
     replicas: RefCell<Vec<Arc<Replica>>>,
@@ -37,6 +39,7 @@ impl<'a> Deployment<'a> {
             url: database::url(servers),
             discovery,
             workers: 1,
+            keeps_memory: false,
             is_stressed: false,
             replicas: RefCell::default(),
         }
@@ -46,6 +49,11 @@ impl<'a> Deployment<'a> {
     pub fn add_stress(&mut self) {
         self.workers = 2;
         self.is_stressed = true;
+    }
+
+    /// Gives the nodes that start from now on another role in the database.
+    pub fn log_in_as(&mut self, role: &str) {
+        self.url = format!("postgres://{role}@{}", self.url.split_once('@').unwrap().1);
     }
 
     /// Starts members at the same time, and waits until they form one cluster.
@@ -107,6 +115,9 @@ impl<'a> Deployment<'a> {
         command.env(WORKERS, self.workers.to_string());
         if self.is_stressed && listen.is_some() {
             command.env(STRESS, "1");
+        }
+        if self.keeps_memory {
+            command.env(MEMORY, "1");
         }
         command.env(DATABASE, &self.url).envs(listen.map(|address| (LISTEN, address)));
         if let Discovery::Seeds(last) = self.discovery {

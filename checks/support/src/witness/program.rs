@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | `sweep OPERATION MILLISECONDS` | how many grains answered, when all were called at once with this deadline |
 //! | `read-new` | how many answered, when as many journals were read that had no activation |
+//! | `increment` | the lowest count of all movable and write-behind grains, after each was incremented |
 //! | `flush` | empty, after all calls that have begun are in the history |
 //! | `pause` | empty, after the process has stopped itself with `SIGSTOP`, continued, and read all journals |
 //! | `leave MILLISECONDS` | empty, after a graceful shutdown with this grace period |
@@ -31,7 +32,7 @@ use tracing_subscriber::fmt::format::Writer;
 
 use super::grains::{self, GRAINS};
 use super::history::{Operation, now};
-use super::stress;
+use super::{memory, stress};
 use crate::proxy;
 
 /// The URL of the database. Its presence makes the process a node.
@@ -44,6 +45,8 @@ pub const SEEDS: &str = "GRISTMILL_NODE_SEEDS";
 pub const WORKERS: &str = "GRISTMILL_NODE_WORKERS";
 /// If set, the node has a distant database and, once it has started, slow statements and a busy runtime.
 pub const STRESS: &str = "GRISTMILL_NODE_STRESS";
+/// If set, a member also hosts movable and write-behind kinds.
+pub const MEMORY: &str = "GRISTMILL_NODE_MEMORY";
 
 const STRESS_ROUND_TRIP: Duration = Duration::from_millis(20);
 
@@ -104,7 +107,9 @@ async fn start(url: &str) -> Result<Program, Box<dyn std::error::Error>> {
     };
     let (cluster, context) = match env::var(LISTEN) {
         Ok(address) => {
-            let config = grains::kinds().into_iter().fold(config.listen(address), |config, kind| config.kind(kind));
+            let memory = memory::kinds().into_iter().filter(|_| env::var_os(MEMORY).is_some());
+            let kinds = grains::kinds().into_iter().chain(memory);
+            let config = kinds.fold(config.listen(address), |config, kind| config.kind(kind));
             ClusterActor::start_member(config.build()?).await?
         }
         Err(_) => ClusterActor::start_client(config.build()?).await?,
@@ -164,6 +169,7 @@ impl Program {
                 return Ok(self.sweep(Operation::parse(operation), 0..GRAINS, deadline).await.to_string());
             }
             ["read-new"] => return Ok(self.sweep(Operation::Read, GRAINS..2 * GRAINS, DEADLINE).await.to_string()),
+            ["increment"] => return Ok(memory::increment(&self.context, DEADLINE).await?.to_string()),
             ["flush"] => drop(self.in_flight.write().await),
             ["ready"] => self.context.health()?,
             ["slow-sql"] => stress::run_slow_sql(&self.context),

@@ -1,5 +1,6 @@
 //! A member that only doubts its standing keeps its movable state and its unsaved changes.
 
+mod credentials;
 mod rooms;
 
 use std::time::Duration;
@@ -106,4 +107,19 @@ fn crash_in_a_long_outage_costs_only_that_member() {
             assert_eq!(report(&client).await, reports);
         });
     }
+}
+
+#[test]
+fn member_that_withdraws_while_paused_keeps_its_rooms() {
+    run_once(World::builder(), 1, async |world| {
+        let client = world.start(3, kinds()).await;
+        let crashed = world.spawn_on(2, async |context| context.id()).await.unwrap();
+        let survives = |number: usize| client.owner((RoomClient::KIND, &*number.to_string())).unwrap().id != crashed;
+        let visits: Vec<_> = (0..GRAINS).map(|number| if survives(number) { 2 } else { 1 }).collect();
+        visit(&client).await;
+        world.inject(Fault::new(Action::LoseDatabase, 1, 60 * SECOND));
+        world.inject(Fault::new(Action::Crash, 2, 60 * SECOND));
+        sleep(25 * SECOND).await;
+        assert_eq!(visit(&client).await, visits);
+    });
 }

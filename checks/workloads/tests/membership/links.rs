@@ -237,3 +237,14 @@ fn calls_succeed_over_any_broken_links() {
         });
     }
 }
+
+#[test]
+#[ignore = "long"]
+fn end_that_loses_the_database_keeps_memory() {
+    scenario(with_witness, 3, async |site| {
+        site.break_link(Action::CutLink, 0, 1);
+        site.world.inject(Fault::new(Action::LoseDatabase, 1, 3600 * SECOND));
+        sleep(25 * SECOND).await;
+        assert_eq!(site.withdrawn().await, [1]);
+    });
+}

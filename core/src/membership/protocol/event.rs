@@ -237,6 +237,18 @@ pub enum JoinError {
     /// with it. A retry helps; a node does that by itself a few times.
     #[error("another node formed a new cluster while this one was joining")]
     Displaced,
+    /// The running members cannot reach the witness, and have movable state or unsaved changes to lose. This node may
+    /// use a copy of their database, so they do not admit it. A retry helps once they reach the database again.
+    #[error(
+        "the member {member} at {address} cannot reach its database, and this node may use a copy of it; restore that \
+         member's access, pass its id to same_database_as(), or stop all members, which loses their memory"
+    )]
+    DatabaseUnconfirmed {
+        /// One of those members.
+        member: MemberId,
+        /// Its address.
+        address: Address,
+    },
 }
 
 /// Why a seed did not admit this node.
