@@ -79,7 +79,7 @@ impl Bug {
         (Self::Resurrects, "M8", 3),
         (Self::WritesForOthers, "M2", 0),
         (Self::ReportsTheDead, "M6", 0),
-        (Self::GoesBack, "M1", 0),
+        (Self::GoesBack, "M1", 2),
         (Self::NeverFences, "P2", 26),
         (Self::IgnoresLease, "P3", 7),
         (Self::TakesSentForReceived, "G3", 0),
@@ -88,7 +88,7 @@ impl Bug {
         (Self::WritesValuesOfOthers, "G1", 0),
         (Self::TakesTheDeadForLeft, "G4", 0),
         (Self::MissesDisagreement, "G5", 0),
-        (Self::ServesAtOnce, "A1", 129),
+        (Self::ServesAtOnce, "A1", 375),
         (Self::TakesOneConfirmationForAll, "A1", 1),
         (Self::TakesOldConfirmations, "A1", 140),
         (Self::ListsNoGrains, "A1", 1),
@@ -96,7 +96,7 @@ impl Bug {
         (Self::TakesLateEnds, "A1", 9),
         (Self::PassesOverTheLeaving, "A1", 1),
         (Self::ForgetsTheLeaving, "A1", 1),
-        (Self::KeepsItsClock, "A4", 8),
+        (Self::KeepsItsClock, "A4", 24),
         (Self::NeverAsks, "A3", 0),
         (Self::IgnoresHalt, "A1", 185),
     ];
@@ -106,7 +106,7 @@ impl Bug {
     #[doc(hidden)]
     pub const PLANTED_WITH_STORAGE: &[(Self, &'static str, u64)] = &[
         (Self::IgnoresStorageLease, "S1", 34),
-        (Self::TrustsUnreadRecord, "S1", 166),
+        (Self::TrustsUnreadRecord, "S1", 1659),
         (Self::IgnoresGeneration, "S3", 87),
         (Self::HidesConflicts, "S3", 18),
         (Self::IgnoresMerge, "S2", 3),
