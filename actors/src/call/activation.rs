@@ -55,6 +55,11 @@ pub(crate) trait ActivationHandle: Debug + Send + Sync {
         false
     }
 
+    /// Whether the grain may have loaded stored state.
+    fn may_use_storage(&self) -> bool {
+        true
+    }
+
     /// Returns what the memory budget needs to know.
     fn memory_use(&self) -> MemoryUse {
         MemoryUse::PLAIN

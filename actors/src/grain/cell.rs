@@ -427,6 +427,10 @@ impl ActivationHandle for Cell {
         }
         is_idle
     }
+
+    fn may_use_storage(&self) -> bool {
+        self.context.known_driver().is_some()
+    }
 }
 
 impl fmt::Debug for Cell {

@@ -402,6 +402,10 @@ impl ActivationHandle for HostedHandle {
         }
         is_quiet || ignores_messages == Some(true)
     }
+
+    fn may_use_storage(&self) -> bool {
+        self.mailbox.context.known_driver().is_some()
+    }
 }
 
 /// Drops the marker of a flush once the earlier calls are handled. In the mailbox, the actor would see it.

@@ -178,6 +178,10 @@ impl ActivationHandle for Intercepted {
     fn needs_timers(&self) -> bool {
         self.inner.needs_timers()
     }
+
+    fn may_use_storage(&self) -> bool {
+        self.inner.may_use_storage()
+    }
 }
 
 impl fmt::Debug for Intercepted {

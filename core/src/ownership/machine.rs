@@ -104,7 +104,7 @@ pub enum Effect {
 pub enum DiscardScope {
     /// All of them, because there is evidence of another cluster.
     All,
-    /// All but those of movable kinds, because the discard is only a precaution.
+    /// All but those whose memory can move, because the discard is only a precaution.
     ExceptMovable,
 }
 

@@ -1,5 +1,6 @@
 //! The handles of this node's activations. Only the directory writes the table, until the node has stopped.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use gristmill_core::placement::memory::MemoryUse;
@@ -45,6 +46,12 @@ impl LocalActivations {
 
     pub(crate) fn memory_uses(&self) -> Vec<(ActivationId, MemoryUse)> {
         self.0.iter().map(|handle| (*handle.key(), handle.memory_use())).collect()
+    }
+
+    /// The kinds that have a matching activation.
+    pub(crate) fn kinds_where(&self, condition: impl Fn(&dyn ActivationHandle) -> bool) -> BTreeSet<String> {
+        let handles = self.matching(condition).into_iter().filter_map(|activation| self.get(activation));
+        handles.map(|handle| handle.identity().kind.clone()).collect()
     }
 
     pub(crate) fn insert(&self, activation: ActivationId, handle: Arc<dyn ActivationHandle>) {

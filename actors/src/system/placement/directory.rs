@@ -396,10 +396,16 @@ impl Activator for Directory {
     fn discard(&self, node: &Arc<Node>, scope: DiscardScope, merge: Option<TopologyVersion>) {
         // The caller may be on the control thread, where no task of a grain must run.
         let _runtime = enter_unless_current(&node.runtime);
+        // A trait grain declares neither its stored state nor its `hand_over`.
+        let spares_traits = scope != DiscardScope::All && node.config.hosting.keeps_memory;
+        let with_storage = spares_traits.then(|| node.activations.kinds_where(|handle| handle.may_use_storage()));
+        let is_only_in_memory = |kind: &Kind| {
+            kind.is_movable || with_storage.as_ref().is_some_and(|kinds| !kinds.contains(kind.name().as_str()))
+        };
         self.with(node, |inner| {
             // The library's other grains keep no stored state in memory.
             let may_be_stale = |kind: &str| !is_reserved_kind(kind) || kind == STORED_TOPIC_KIND;
-            let in_scope = inner.kinds.values().filter(|kind| scope == DiscardScope::All || !kind.is_movable);
+            let in_scope = inner.kinds.values().filter(|kind| scope == DiscardScope::All || !is_only_in_memory(kind));
             let kinds = in_scope.map(Kind::name).filter(|kind| may_be_stale(kind.as_str())).cloned().collect();
             inner.step(node, InternalInput::Discard { kinds, merge })
         });

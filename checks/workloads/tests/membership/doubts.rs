@@ -5,9 +5,9 @@ mod rooms;
 
 use std::time::Duration;
 
-use gristmill::{ClusterEvent, GrainClient as _, Unhealthy};
+use gristmill::{ClusterEvent, ClusterIdentity, GrainClient as _, Unhealthy};
 use gristmill_testkit::internal::{Action, Event, Fault, Internals as _, run_once, seeds_or};
-use gristmill_testkit::{World, WorldBuilder};
+use gristmill_testkit::{Probe, Said, Say, World, WorldBuilder};
 use tokio::time::sleep;
 
 use self::rooms::{GRAINS, RoomClient, SECOND, kinds, report, visit};
@@ -121,5 +121,19 @@ fn member_that_withdraws_while_paused_keeps_its_rooms() {
         world.inject(Fault::new(Action::Crash, 2, 60 * SECOND));
         sleep(25 * SECOND).await;
         assert_eq!(visit(&client).await, visits);
+    });
+}
+
+#[test]
+fn stall_during_an_outage_spares_unstored_trait_grains() {
+    run_once(World::builder(), 1, async |world| {
+        let client = world.start(1, kinds().into_iter().chain([Probe::new().kind("lobby")])).await;
+        client.request::<_, Said>(ClusterIdentity::new("lobby", "main"), Say::new("")).await.unwrap();
+        report(&client).await;
+        world.inject(Fault::new(Action::Outage, 0, 10 * SECOND));
+        sleep(2 * SECOND).await;
+        world.inject(Fault::new(Action::Stall, 0, 2 * SECOND));
+        world.await_recovery().await;
+        assert!(has_seen(world, |it| matches!(it, ClusterEvent::ActivationsDiscarded { activations: GRAINS, .. })));
     });
 }

@@ -109,6 +109,16 @@ async fn rollout_of_new_credentials_loses_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn members_withdraw_to_a_node_after_its_warm_up() {
+    let site = Site::start(2).await;
+    site.lose_login(refuse).await;
+    sleep(10 * SECOND).await;
+    let config = site.host("new").warm_up(8 * SECOND).build().unwrap();
+    let (_node, new) = ClusterActor::start_member(config).await.unwrap();
+    site.assert_taken_over_by(&new, 1).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn member_without_memory_does_not_block_the_rollout() {
     let site = Site::start(2).await;
     let gateway = site.gateway("gateway").storage(site.old_login.clone());
