@@ -75,6 +75,8 @@ pub(crate) struct ReminderState {
     cluster: ClusterContext,
     storage: Store,
     calls: JoinSet<()>,
+    /// The reminders whose kind has no host. They have their own limit, so that they delay no others.
+    unhosted: JoinSet<()>,
     unknown: Arc<Mutex<UnknownReminders>>,
     /// Ends the waits for permits.
     finishing: CancellationToken,
@@ -107,6 +109,7 @@ impl Actor for ReminderActor {
             cluster,
             storage,
             calls,
+            unhosted: JoinSet::new(),
             unknown: Arc::default(),
             finishing: CancellationToken::new(),
             is_failing: false,
@@ -124,7 +127,7 @@ impl Actor for ReminderActor {
         let mut delay = random_range(POLL_INTERVAL * 3 / 4..=POLL_INTERVAL);
         match message {
             ReminderMessage::Poll => {
-                while let Some(finished) = state.calls.try_join_next() {
+                while let Some(finished) = state.calls.try_join_next().or_else(|| state.unhosted.try_join_next()) {
                     finished?;
                 }
                 // Calls in flight continue while this member drains its grains.
@@ -170,7 +173,10 @@ impl Actor for ReminderActor {
         state: &mut ReminderState,
     ) -> Result<(), ActorProcessingErr> {
         if state.is_graceful {
-            let finished = async { while state.calls.join_next().await.is_some() {} };
+            let finished = async {
+                while state.calls.join_next().await.is_some() {}
+                while state.unhosted.join_next().await.is_some() {}
+            };
             let _ = timeout(RESPONSE_TIMEOUT, finished).await;
         }
         Ok(())
@@ -181,6 +187,17 @@ impl ReminderState {
     fn spawn_calls(&mut self, due: Vec<(ClusterIdentity, Reminder)>) {
         for (grain, reminder) in due {
             let lease = Lease { began: Instant::now(), finishing: self.finishing.clone() };
+            let node = self.cluster.current_node();
+            if node.owner(&grain).is_none() {
+                node.telemetry.metrics.failed_reminders.add_one();
+                let error = RequestError::UnknownKind { kind: grain.kind.as_str().into() };
+                let method = reminder.method.as_str();
+                warn_throttled!(node, %grain, method = method, %error, "a reminder failed and will be retried");
+                if self.unhosted.len() < MAX_CALLS {
+                    self.unhosted.spawn(await_host(Arc::clone(node), self.storage.clone(), lease, grain, reminder));
+                }
+                continue;
+            }
             let unknown = Arc::clone(&self.unknown);
             self.calls.spawn(deliver(self.cluster.clone(), self.storage.clone(), unknown, lease, grain, reminder));
         }
@@ -265,13 +282,32 @@ async fn deliver(
     }
 }
 
-/// Lets another member lease a reminder that has not fired, without waiting for this lease to expire.
+/// Releases a reminder once its kind has a host. A call would create the grain again if it was deleted in the meantime.
+async fn await_host(node: Arc<Node>, storage: Store, lease: Lease, grain: ClusterIdentity, reminder: Reminder) {
+    let admitted = async {
+        let mut changes = node.view.changes();
+        while node.owner(&grain).is_none() {
+            changes.changed().await.ok()?;
+        }
+        admit(&node, &storage, &grain, &reminder).await
+    };
+    let Some(_permit) = lease.await_permit(LEASE_DURATION.saturating_sub(POLL_INTERVAL), admitted).await else {
+        return release_if_stopping(&node, &storage, &grain, reminder).await;
+    };
+    release(&storage, &grain, reminder).await;
+}
+
 async fn release_if_stopping(node: &Node, storage: &Store, grain: &ClusterIdentity, reminder: Reminder) {
     if node.departure.state().cause().is_some() {
-        let released = Reminder { version: version(), ..reminder.clone() };
-        // After an error, the lease expires.
-        drop(storage.replace_reminder(grain, &reminder.method, Some(reminder.version), Some(released)).await);
+        release(storage, grain, reminder).await;
     }
+}
+
+/// Lets any member lease a reminder that has not fired, without waiting for this lease to expire.
+async fn release(storage: &Store, grain: &ClusterIdentity, reminder: Reminder) {
+    let released = Reminder { version: version(), ..reminder.clone() };
+    // After an error, the lease expires.
+    drop(storage.replace_reminder(grain, &reminder.method, Some(reminder.version), Some(released)).await);
 }
 
 /// Returns `None` if the reminder may have been removed during the wait. Its call would create a deleted grain again.

@@ -66,7 +66,7 @@ enum Deploy {
     /// The next host starts first, twice in a row.
     Surge,
     RestartOfHost,
-    /// The other member stops a second after the host, and starts after it.
+    /// The other member stops a second after the host, and starts a second before it.
     RestartOfAll,
 }
 
@@ -100,7 +100,9 @@ async fn worst_delay(work: Work, deploy: Deploy, deploy_after: Duration) -> Dura
             shut_down(&first).await;
             sleep(SECOND).await;
             shut_down(&seed).await;
-            [start_host("a").await, start(site.without_kinds("b")).await.0]
+            let (seed, _) = start(site.without_kinds("a")).await;
+            sleep(SECOND).await;
+            [seed, start_host("b").await]
         }
     };
     let deployed = Instant::now();
@@ -141,6 +143,22 @@ async fn scheduled_and_durable_calls_run_on_time() {
 #[tokio::test(start_paused = true)]
 async fn reminder_fires_on_time() {
     assert_on_time(Work::Reminder, SECOND).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn reminder_of_a_grain_deleted_without_a_host_never_fires() {
+    let site = Site::new(Form::Struct, Hook::CallLedger);
+    let bell = Bell::default();
+    let config = || site.without_kinds("b").kind(Kind::with::<Alarm>(Arc::clone(&bell)));
+    let (_seed, context) = start(site.without_kinds("a")).await;
+    let (first, _) = start(config()).await;
+    AlarmClient::new(&context, "0").set(Work::Reminder, 2 * SECOND).await.unwrap();
+    shut_down(&first).await;
+    sleep(4 * SECOND).await;
+    context.grain(("alarm", "0")).delete().await.unwrap();
+    let _second = start(config()).await;
+    sleep(MINUTE).await;
+    assert!(bell.lock().unwrap().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
