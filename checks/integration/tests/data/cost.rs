@@ -136,7 +136,7 @@ async fn old_snapshot_at_most_triples_calls_and_polls() {
         member.admin.batch_execute("VACUUM gristmill_rows").await.unwrap();
         eventually("the snapshot is noticed", async || member.storage.append_horizon().is_some() == is_old).await;
         // Each slot is read in full twice more, until the horizon is known and the deleted due rows are left behind.
-        member.cluster.jump(Duration::from_secs(5));
+        member.cluster.jump(Duration::from_secs(15));
         for _ in 0..3 {
             member.pages_per_poll().await;
         }

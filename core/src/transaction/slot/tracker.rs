@@ -22,7 +22,8 @@ use crate::wall_time;
 pub(super) const MAX_INBOXES: usize = 256;
 
 /// How far before its time a `D` row may be stored and still be found at once. A grain sets a timer for earlier ones.
-const DUE_MARGIN: Duration = Duration::from_secs(2);
+/// On a stopping member it cannot, so this also covers a slow commit of a wake-up that is due at once.
+const DUE_MARGIN: Duration = Duration::from_secs(12);
 
 const MIN_PASS_INTERVAL: Duration = Duration::from_secs(10 * 60);
 const MAX_PASS_INTERVAL: Duration = Duration::from_secs(6 * 60 * 60);
@@ -136,6 +137,13 @@ mod tests {
 
     fn row(grain: usize, number: u64) -> (Bytes, Bytes) {
         ([format!("Q\0kind\0{grain}\0").as_bytes(), &number.to_be_bytes()].concat().into(), Bytes::new())
+    }
+
+    #[test]
+    fn due_row_is_found_after_a_commit_of_ten_seconds() {
+        let mut tracker = SlotTracker::new(0);
+        tracker.found_due(&Rows::new(), 60_000);
+        assert!((1..=50_000).contains(&tracker.due_from));
     }
 
     /// Has read the slot at time 0 and horizon 10, and found one call.
