@@ -50,7 +50,7 @@ fn fields_keep_their_numbers() {
         fields::<Wanted>([3]),
         fields::<NodeReport>([21]),
         fields::<Activation>([6]),
-        fields::<internal::Diagnostics>(1..=28),
+        fields::<internal::Diagnostics>(1..=29),
         fields::<internal::MethodCalls>(1..=3),
         fields::<internal::HotGrain>(1..=2),
         fields::<internal::SlowCall>(1..=4),
@@ -84,6 +84,7 @@ fn fields_keep_their_numbers() {
         fields::<internal::MemoryReport>(1..=4),
         fields::<internal::AdmissionReport>(1..=6),
         fields::<internal::AdmissionQueue>(1..=6),
+        fields::<internal::MemberLoss>(1..=5),
     ];
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/src/system/admin/request/fields.txt");
     if std::env::var_os("BLESS").is_some() {
