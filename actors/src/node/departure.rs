@@ -149,7 +149,7 @@ impl Node {
     /// Begins the departure of this instance, or adds a cause to it.
     pub(crate) fn depart(self: &Arc<Self>, cause: Cause) {
         self.step_departure(Input::Depart(cause));
-        if matches!(cause, Cause::Shutdown(_)) {
+        if matches!(cause, Cause::Shutdown(_) | Cause::Replacement(_)) {
             // Ends the backoff of the calls that wait for a host.
             self.view.notify_change();
         }

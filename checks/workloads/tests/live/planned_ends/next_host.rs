@@ -1,5 +1,6 @@
 //! Calls to a kind between the end of its only host and the start of the next.
 
+use futures_util::future::try_join_all;
 use futures_util::{Stream, StreamExt as _, stream};
 use gristmill::durable::Job;
 use gristmill::{RequestError, Turn};
@@ -79,6 +80,22 @@ async fn calls_messages_and_streams_wait_for_the_next_host() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn calls_that_wait_for_the_next_host_keep_their_order() {
+    for caller in 0..2 {
+        let shop = Shop::without_host().await;
+        let shelf = ShelfClient::new(&shop.callers[caller].1, "a");
+        let put = async |item: u32| {
+            sleep(SECOND * item / 30).await;
+            if item.is_multiple_of(3) { shelf.put(item).one_way().await } else { shelf.put(item).await }
+        };
+        let (sent, _host) = tokio::join!(try_join_all((0..30).map(put)), shop.start_host());
+        sent.unwrap();
+        let items: Vec<_> = shelf.items().await.unwrap().map(Result::unwrap).collect().await;
+        assert_eq!(items, Vec::from_iter(0..30));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn atomic_call_waits_for_the_next_host() {
     let shop = Shop::without_host().await;
     let context = &shop.callers[1].1;
@@ -101,13 +118,15 @@ async fn only_a_kind_with_a_recent_host_is_awaited() {
 
 #[tokio::test(start_paused = true)]
 async fn shutdown_of_the_caller_ends_the_wait() {
-    let shop = Shop::without_host().await;
-    for (cluster, context) in shop.callers.iter().rev() {
-        let stop = async {
-            sleep(3 * SECOND).await;
-            shut_down(cluster).await;
-        };
-        assert_eq!(tokio::join!(time_until_unknown(context, "shelf"), stop).0, 3 * SECOND);
+    for shutdown in [Shutdown::graceful(MINUTE), Shutdown::graceful(MINUTE).wait_for_successor()] {
+        let shop = Shop::without_host().await;
+        for (cluster, context) in shop.callers.iter().rev() {
+            let stop = async {
+                sleep(3 * SECOND).await;
+                cluster.shutdown(shutdown).await.unwrap();
+            };
+            assert_eq!(tokio::join!(time_until_unknown(context, "shelf"), stop).0, 3 * SECOND);
+        }
     }
 }
 
