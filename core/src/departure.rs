@@ -229,7 +229,7 @@ pub struct Departure {
     next: Option<Next>,
     exit_cause: Option<Cause>,
     hosts: bool,
-    is_replaced: bool,
+    awaits_successor: bool,
     stage: Stage,
     stage_deadline: Timestamp,
     deadlines: Deadlines,
@@ -249,7 +249,7 @@ impl Departure {
             next: None,
             exit_cause: None,
             hosts,
-            is_replaced: false,
+            awaits_successor: false,
             stage: Stage::Serving,
             stage_deadline: NEVER,
             deadlines: Deadlines::unlimited(),
@@ -310,7 +310,7 @@ impl Departure {
             Cause::Withdrawal(_) => {}
             Cause::Shutdown(_) | Cause::Replacement(_) if exits => {}
             Cause::Shutdown(grace) | Cause::Replacement(grace) => {
-                self.is_replaced = matches!(cause, Cause::Replacement(_));
+                self.awaits_successor = matches!(cause, Cause::Replacement(_));
                 self.deadlines = self.deadlines.earliest(Deadlines::new(now, grace, Duration::ZERO));
                 self.exit_by(now, now + grace, out);
                 if (Stage::WindingDown..=Stage::Draining).contains(&self.stage) {
@@ -566,14 +566,14 @@ impl Departure {
 
     /// Whether the shutdown is a [`Cause::Replacement`].
     #[must_use]
-    pub const fn is_replaced(&self) -> bool {
-        self.is_replaced
+    pub const fn awaits_successor(&self) -> bool {
+        self.awaits_successor
     }
 
     /// Whether memory waits if its kind has no other host.
     #[must_use]
     pub fn awaits_host(&self) -> bool {
-        self.is_replaced || self.config.keeps_memory && self.next != Some(Next::Exit)
+        self.awaits_successor || self.config.keeps_memory && self.next != Some(Next::Exit)
     }
 
     /// Until when parcels wait for their owners. It may be [`NEVER`].

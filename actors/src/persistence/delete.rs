@@ -24,7 +24,7 @@ impl GrainRef {
     /// A member can also delete a grain whose `on_activate` fails, or whose kind no member hosts; a client without a
     /// storage backend cannot. A [hosted actor](crate::Kind::actor) rejects the deletion.
     ///
-    /// The deletion fails while the last host of the kind is leaving, and for a minute more if the grain has jobs.
+    /// The deletion fails while the last host of the kind is leaving, because the grain may still be there.
     ///
     /// # Errors
     /// See [`RequestError`]. It is safe to retry.
@@ -41,8 +41,9 @@ impl GrainRef {
                     Err(error) => error,
                 };
             let Some(storage) = self.cluster().storage() else { return Err(error) };
+            let view = &self.cluster().current_node().view;
             match &error {
-                RequestError::UnknownKind { .. } if self.needs_no_host(&storage).await => {
+                RequestError::UnknownKind { .. } if !view.has_running_host(&self.identity().kind) => {
                     self.delete_from(storage).await
                 }
                 RequestError::NotDelivered {
@@ -63,13 +64,6 @@ impl GrainRef {
                 _ => Err(error),
             }
         })
-    }
-
-    /// The grain may still run on a host that is leaving, and only the next host can tell which jobs are complete.
-    async fn needs_no_host(&self, storage: &Store) -> bool {
-        let view = &self.cluster().current_node().view;
-        let kind = &self.identity().kind;
-        !view.has_recent_host(kind) || self.has_no_jobs(storage).await && !view.has_running_host(kind)
     }
 
     async fn has_no_jobs(&self, storage: &Store) -> bool {

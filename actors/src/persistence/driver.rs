@@ -211,7 +211,6 @@ impl Driver {
     }
 
     /// Whether it is a `movable` struct grain.
-    #[cfg(feature = "serde")]
     pub(crate) const fn is_movable(&self) -> bool {
         self.is_movable
     }

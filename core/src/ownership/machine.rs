@@ -105,7 +105,7 @@ pub enum DiscardScope {
     /// All of them, because there is evidence of another cluster.
     All,
     /// All but those whose memory can move, because the discard is only a precaution.
-    ExceptMovable,
+    Precaution,
 }
 
 /// An event emitted by [`Ownership`].
@@ -494,7 +494,7 @@ impl Ownership {
             return;
         }
         if self.is_paused() {
-            out.effect(Effect::Discard(DiscardScope::ExceptMovable));
+            out.effect(Effect::Discard(DiscardScope::Precaution));
         }
         self.service = Service::Serving;
     }

@@ -73,7 +73,7 @@ impl Fixture {
                         next = Some(Input::Written);
                     }
                     Effect::Discard(DiscardScope::All) => self.discards += 1,
-                    Effect::Discard(DiscardScope::ExceptMovable) => self.precautions += 1,
+                    Effect::Discard(DiscardScope::Precaution) => self.precautions += 1,
                 }
             }
         }

@@ -65,7 +65,7 @@ fn keeps_hosting(node: &Node, peer: &Member, kind: &KindName) -> bool {
     let is_member = node.view.load().topology().member(peer.id).is_some();
     let stays = match node.wind_down.status_of(peer.id) {
         Some(status) => status == ShutdownStatus::Staying,
-        None => !node.departure.state().is_replaced(),
+        None => !node.departure.state().awaits_successor(),
     };
     is_member && peer.kinds.contains(kind.as_str()) && stays
 }
@@ -116,7 +116,7 @@ impl LastHost<'_> {
         if kinds.is_empty() {
             return;
         }
-        if node.departure.state().is_replaced() {
+        if node.departure.state().awaits_successor() {
             logging::info!("this member is the last host of memory that moves, and waits for a successor");
             await_hosts(node, &kinds).await;
         } else if peers(node).iter().any(|peer| !node.wind_down.is_stopping_peer(peer.id)) {

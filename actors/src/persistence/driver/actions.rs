@@ -57,7 +57,7 @@ impl Actions {
 #[cfg(feature = "serde")]
 impl MovedActions {
     /// Whether one of the turns stops its grain.
-    pub(crate) fn stop_grain(&self) -> bool {
+    pub(crate) fn has_stop(&self) -> bool {
         self.0.iter().any(|actions| actions.stops)
     }
 

@@ -89,7 +89,8 @@ pub enum OperatorError {
         /// The kinds that only this member hosts.
         kinds: Vec<String>,
     },
-    /// The member started the command, but did not rejoin in time. It keeps trying unless it has stopped.
+    /// The member started the command, but did not rejoin in time. It keeps trying unless it has stopped. It may
+    /// still be waiting for a new owner to fetch its memory, so do not kill it.
     #[error("the member did not rejoin within {0:?}: check its log")]
     NotBack(Duration),
     /// The member is back under a new id, but not in the wanted state. A restart or an eviction has interrupted the

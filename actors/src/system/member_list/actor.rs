@@ -494,7 +494,7 @@ impl MemberListState {
         let updated = self.membership.topology_after(&last, node.clock.now());
 
         // Parcels that wait for a successor must not start on one that has served their grains meanwhile.
-        if (node.config.storage.is_some() || node.departure.state().is_replaced())
+        if (node.config.storage.is_some() || node.departure.state().awaits_successor())
             && let Some(parts) = node.parts()
         {
             let topology = updated.as_ref().map_or(&last, |updated| &updated.topology);

@@ -667,6 +667,9 @@ fn new_activations(node: &Node, kinds: &[Kind]) -> Activations {
     let since_1970 = since_1970().saturating_sub(now.since_origin());
     let mut activations = Activations::new(Config::lan(), node.me.id, since_1970);
     let mut configure = |input| activations.handle_internal(now, input, &mut Outbox::new());
+    if node.config.hosting.keeps_memory {
+        configure(InternalInput::KeepMemory);
+    }
     for kind in kinds {
         if node.hosts_locally(kind.name().as_str()) {
             configure(InternalInput::AddLocalKind(kind.name().clone()));
@@ -674,9 +677,6 @@ fn new_activations(node: &Node, kinds: &[Kind]) -> Activations {
         let is_topic = [TOPIC_KIND, STORED_TOPIC_KIND].contains(&kind.name().as_str());
         if is_topic || kind.singletons().next().is_some() {
             configure(InternalInput::DrainFirst(kind.name().clone()));
-        }
-        if kind.is_movable || kind.has_write_behind {
-            configure(InternalInput::KeepMemory);
         }
         if kind.settings().has_on_deactivate {
             configure(InternalInput::PaceDrains(kind.name().clone()));

@@ -53,7 +53,7 @@ fn a_rollout_of_new_credentials_loses_no_memory() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "drill"]
 fn members_without_a_login_refuse_a_node_on_a_copy() {
     on_hosts(4, |lab, database| {
         let (_production, members) = members_without_a_login(lab, database);

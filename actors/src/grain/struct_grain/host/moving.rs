@@ -110,7 +110,7 @@ impl Activation {
         snapshot: &Snapshot,
     ) -> Result<MovedMemory, String> {
         actions.run();
-        if actions.stop_grain() && !self.context.has_begun_hook() {
+        if actions.has_stop() && !self.context.has_begun_hook() {
             return Ok(MovedMemory::default());
         }
         self.encode_memory(codec, snapshot)

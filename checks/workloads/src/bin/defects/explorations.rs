@@ -139,7 +139,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "SilentCommitInDoubt",
         rule: "topics::publishing::commit_in_doubt_is_reported_to_the_readers",
         file: "actors/src/system/topic/live/outbox.rs",
-        text: "CommitStatus::InDoubt =>",
+        text: "CommitStatus::InDoubt | CommitStatus::Moved =>",
         replacement: "CommitStatus::InDoubt if $ON => {} $0",
     },
     // A deletion revokes a call that is about to finish.

@@ -23,6 +23,10 @@ impl Shelf {
         stream::iter(self.items.clone())
     }
 
+    async fn count_slowly(&mut self) {
+        sleep(2 * MINUTE).await;
+    }
+
     fn order(&mut self, turn: &Turn<Self>) {
         turn.send(turn.me().restock());
     }
@@ -131,11 +135,21 @@ async fn shutdown_of_the_caller_ends_the_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn deletion_leaves_jobs_to_the_next_host() {
+async fn deletion_bypasses_no_grain_on_a_leaving_host() {
     let shop = Shop::without_host().await;
-    let delete = async |name| shop.callers[0].1.grain(("shelf", name)).delete().await;
-    assert_eq!(delete("plain").await, Ok(()));
-    assert_eq!(delete("ordered").await, Err(RequestError::UnknownKind { kind: "shelf".into() }));
-    sleep(MINUTE).await;
-    assert_eq!(delete("ordered").await, Ok(()));
+    let host = shop.start_host().await;
+    let context = &shop.callers[0].1;
+    ShelfClient::new(context, "ordered").count_slowly().one_way().await.unwrap();
+    sleep(SECOND).await;
+
+    let shelf = context.grain(("shelf", "ordered")).deadline(SECOND / 2);
+    let delete_while_leaving = async {
+        while context.owner(("shelf", "ordered")).is_some() {
+            sleep(SECOND / 10).await;
+        }
+        shelf.delete().await
+    };
+    let (_, deleted) = tokio::join!(host.shutdown(Shutdown::graceful(MINUTE)), delete_while_leaving);
+    assert_eq!(deleted, Err(RequestError::UnknownKind { kind: "shelf".into() }));
+    assert_eq!(shelf.delete().await, Ok(()));
 }
