@@ -59,6 +59,9 @@ async fn serve() -> Result<(), Box<dyn std::error::Error>> {
     if !secret.is_empty() {
         config = config.secret(secret).require_encryption();
     }
+    if let Ok(member) = env::var("SAME_DATABASE_AS") {
+        config = config.same_database_as(member.parse().map_err(|_| "SAME_DATABASE_AS must be the id of a member")?);
+    }
     if let Ok(limit) = env::var("MEMORY_LIMIT") {
         let bytes: usize = limit.parse().map_err(|_| "MEMORY_LIMIT must be a number of bytes")?;
         config = config.memory_budget(bytes / 2);

@@ -111,7 +111,7 @@ fn reference_has_the_rule_of_each_cause() {
         let rule = cause.rule();
         let memory = match rule.memory {
             Memory::Moves => "kept",
-            Memory::Dropped => "dropped",
+            Memory::Dropped => "lost unless moving",
             Memory::Reset | Memory::Lost(_) => "lost",
         };
         let unsaved = if rule.unsaved == Unsaved::Flushed { "kept" } else { "lost" };
