@@ -21,8 +21,7 @@
 //! If that verification fails, the member has no evidence either way. It discards what it can load again, and serves.
 //! [State that exists only in memory](Config::keeps_memory) is kept:
 //!
-//! - If the stall was shorter than a challenge, or began during an outage, that state stays in use. The member would
-//!   not have answered a challenge without the stall either.
+//! - If the stall was shorter than a challenge, that state stays in use.
 //! - After any other stall, the member stays paused until it has read the record.
 //!
 //! The passing of time renews the lease, not the backend, so an outage of the backend pauses nothing.

@@ -134,9 +134,9 @@ enum Service {
 /// What a stall means if the record cannot be read afterwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stall {
-    /// It was shorter than a challenge, or began during an outage.
+    /// It was shorter than a challenge.
     Harmless,
-    /// It alone may have let a challenge succeed.
+    /// It may have let a challenge succeed.
     MayHideTakeover,
 }
 
@@ -265,7 +265,7 @@ impl Ownership {
     /// Classifies the stall that ends now.
     fn stall(&self, now: Timestamp) -> Stall {
         let is_short = now.since(self.awake_until) < self.config.poll_interval * (CHALLENGE_POLLS - LEASE_POLLS);
-        if is_short || self.is_failing { Stall::Harmless } else { Stall::MayHideTakeover }
+        if is_short { Stall::Harmless } else { Stall::MayHideTakeover }
     }
 
     fn tick(&mut self, environment: Environment<'_>, out: &mut OwnershipOut) {

@@ -119,7 +119,7 @@ fn witness_replaces_other_owners_without_a_challenge() {
 
 #[test]
 fn harmless_stall_spares_memory_until_there_is_evidence() {
-    for ticks in [&[3][..], &[1, 30]] {
+    for ticks in [&[3][..], &[1, 4]] {
         let mut member = Fixture::new(Owners::default());
         member.is_down = true;
         for second in ticks {

@@ -8,7 +8,7 @@ use gristmill_core::membership::JoinError;
 use gristmill_core::membership::witness::{Entry, Operation, OperationOutcome};
 use gristmill_messages::membership::{StorageAccessRequest, StorageAccessResponse};
 use gristmill_messages::remote::SystemActor;
-use prost::{Message, Name};
+use prost::Name;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
 
@@ -21,11 +21,8 @@ use crate::runtime::timer::deadline_in;
 pub(crate) async fn join_with_proxy_offers<T>(node: &Node, join: impl Future<Output = T>) -> Result<T, JoinError> {
     let Some(store) = RosterStore::of(node).filter(|_| node.role == Role::Member) else { return Ok(join.await) };
     let mut offers = Offers { node, store, is_confirmed: false };
-    // A join request pauses a member that cannot read the roster. Other nodes skip this step, which delays the
-    // replacement of failed hosts.
-    if node.config.hosting.keeps_memory {
-        offers.until_not_refused().await?;
-    }
+    // A join request pauses a member that cannot read the roster.
+    offers.until_not_refused().await?;
     tokio::select! {
         biased;
         joined = join => Ok(joined),
@@ -104,7 +101,7 @@ impl Offers<'_> {
     }
 
     /// `None` if the member does not respond, or another process has its address.
-    async fn ask<A: Message + Name + Default>(&self, member: &Entry, request: &(impl Message + Name)) -> Option<A> {
+    async fn ask<A: Name + Default>(&self, member: &Entry, request: &impl Name) -> Option<A> {
         let deadline = deadline_in(self.node.config.timing.membership.probe_timeout);
         let asked = self.node.peers.contact(&member.address, request, SystemActor::MemberList, deadline);
         let (responder, response) = asked.await.ok()?;

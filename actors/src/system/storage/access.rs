@@ -23,21 +23,42 @@ use crate::node::Node;
 use crate::node::store::Store;
 use crate::runtime::timer::deadline_in;
 
-/// Runs until the member withdraws.
+/// Runs until the member withdraws or, if it keeps memory, until it has left.
 pub(super) async fn watch_access(node: Arc<Node>, storage: Store) {
     let mut checks = Checks::new(&node, &storage);
     loop {
-        if let Err(reason) = checks.next(roster_access(&node, &storage)).await
-            && let Some(successor) = find_successor(&node).await
-        {
+        let Err(reason) = checks.next(roster_access(&node, &storage)).await else { continue };
+        if let Some(successor) = find_successor(&node).await {
             // Acks cannot renew its lease if another member has failed meanwhile.
             if node.config.hosting.keeps_memory {
                 node.witness.use_proxy(successor);
             }
             node.withdraw(Fault::Storage, reason);
-            return;
+            if !node.config.hosting.keeps_memory {
+                return;
+            }
+        } else if needs_proxy(&node)
+            && let Some(proxy) = any_stable_member(&node).await
+        {
+            node.witness.use_proxy(proxy);
         }
     }
+}
+
+/// A member hands its memory over only under a lease, whatever the cause of its departure.
+fn needs_proxy(node: &Node) -> bool {
+    node.config.hosting.keeps_memory
+        && node.departure.state().cause().is_some()
+        && node.witness.is_in_charge()
+        && node.witness.proxy().is_none()
+}
+
+async fn any_stable_member(node: &Node) -> Option<Member> {
+    let limit = node.witness.access().interval();
+    let topology = Arc::clone(node.view.load().topology());
+    let others = topology.members().iter().filter(|member| member.id != node.me.id);
+    let answers: FuturesUnordered<_> = others.map(|member| if_stable(node, member, limit)).collect();
+    answers.filter_map(std::future::ready).next().await
 }
 
 /// Waits until the access of a member that has withdrawn is stable. If it rejoined after one read, an intermittent

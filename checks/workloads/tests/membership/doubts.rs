@@ -53,6 +53,10 @@ fn stall_during_an_outage_loses_nothing() {
                 report(&client).await;
                 world.inject(Fault::new(Action::Stall, 0, stall));
                 sleep(stall + 5 * SECOND).await;
+                if stall > 2 * SECOND {
+                    // The member is paused until then.
+                    world.await_recovery().await;
+                }
                 assert_eq!(visit(&client).await, [2; GRAINS]);
                 world.await_recovery().await;
                 sleep(10 * SECOND).await;
@@ -84,6 +88,26 @@ fn stall_that_may_hide_a_takeover_pauses_the_member() {
 }
 
 #[test]
+fn member_replaced_in_a_stall_serves_no_older_state() {
+    run_once(World::builder(), 1, async |world| {
+        let client = world.start(2, kinds()).await;
+        world.inject(Fault::new(Action::Crash, 1, 3600 * SECOND));
+        sleep(5 * SECOND).await;
+        visit(&client).await;
+        world.inject(Fault::new(Action::LoseDatabase, 0, 60 * SECOND));
+        sleep(4 * SECOND).await;
+        world.inject(Fault::new(Action::Stall, 0, 25 * SECOND));
+        sleep(SECOND).await;
+        world.start_now(1);
+        sleep(20 * SECOND).await;
+        let visit_on = |member| world.spawn_on(member, async |it| RoomClient::new(&it, "0").visit().await.ok());
+        assert_eq!(visit_on(1).await.unwrap(), Some(1));
+        sleep(8 * SECOND).await;
+        assert_eq!(visit_on(0).await.unwrap(), None);
+    });
+}
+
+#[test]
 fn crash_in_a_long_outage_costs_only_that_member() {
     for outage in [75, 130].map(Duration::from_secs) {
         run_once(World::builder(), 1, async |world| {
@@ -105,6 +129,28 @@ fn crash_in_a_long_outage_costs_only_that_member() {
             assert!(!has_seen(world, |event| matches!(event, ClusterEvent::Fenced { .. })));
             assert_eq!(visit(&client).await, visits);
             assert_eq!(report(&client).await, reports);
+        });
+    }
+}
+
+#[test]
+fn paused_member_finds_a_proxy_while_it_leaves() {
+    let outage = Fault::new(Action::Outage, 0, 3 * SECOND);
+    let shutdown = Fault::new(Action::Restart, 1, 60 * SECOND);
+    for (delay, fault) in [(5, outage), (2, shutdown)] {
+        run_once(World::builder(), 1, async |world| {
+            let client = world.start(3, kinds()).await;
+            let crashed = world.spawn_on(2, async |context| context.id()).await.unwrap();
+            let survives = |it: usize| client.owner((RoomClient::KIND, &*it.to_string())).unwrap().id != crashed;
+            let visits: Vec<_> = (0..GRAINS).map(|number| if survives(number) { 2 } else { 1 }).collect();
+            visit(&client).await;
+            sleep(6 * SECOND).await;
+            world.inject(Fault::new(Action::LoseDatabase, 1, 60 * SECOND));
+            world.inject(Fault::new(Action::Crash, 2, 60 * SECOND));
+            sleep(delay * SECOND).await;
+            world.inject(fault);
+            sleep(25 * SECOND).await;
+            assert_eq!(visit(&client).await, visits);
         });
     }
 }
@@ -132,7 +178,7 @@ fn stall_during_an_outage_spares_unstored_trait_grains() {
         report(&client).await;
         world.inject(Fault::new(Action::Outage, 0, 10 * SECOND));
         sleep(2 * SECOND).await;
-        world.inject(Fault::new(Action::Stall, 0, 2 * SECOND));
+        world.inject(Fault::new(Action::Stall, 0, SECOND * 3 / 2));
         world.await_recovery().await;
         assert!(has_seen(world, |it| matches!(it, ClusterEvent::ActivationsDiscarded { activations: GRAINS, .. })));
     });

@@ -240,6 +240,10 @@ impl ActivationHandle for StructHandle {
         self.activation.pack();
     }
 
+    fn may_use_storage(&self) -> bool {
+        self.cell.may_use_storage()
+    }
+
     fn needs_reserve(&self) -> bool {
         let has_part = self.activation.driver.pipeline.has_part();
         let needs_time = self.activation.definition.has_write_behind || self.activation.moves_memory() || has_part;

@@ -162,6 +162,17 @@ async fn node_on_a_copy_starts_only_with_a_confirmation() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn refused_gateway_pauses_no_member() {
+    let site = Site::start(2).await;
+    site.lose_login(refuse).await;
+    sleep(5 * SECOND).await;
+    let unconfirmed = site.gateway("gateway").storage(site.copy().await);
+    ClusterActor::start_member(unconfirmed.build().unwrap()).await.unwrap_err();
+    sleep(5 * SECOND).await;
+    assert_eq!(visit(site.cluster.member(0).context()).await, [2; GRAINS]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn node_that_is_refused_while_it_joins_replaces_no_member() {
     let site = Site::start(2).await;
     site.lose_login(hang).await;
