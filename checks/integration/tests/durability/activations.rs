@@ -139,7 +139,10 @@ impl<'a> Activation<'a> {
         if rejoined.is_some() {
             self.end = if trace::is_killed_or_evicted(later, self.before) { End::Left } else { End::Withdrawn };
             self.after = rejoined;
-            let is_own = |it: &Record| matches!(&it.event, Event::Turn { grain, line, .. } if grain == self.grain && line.epoch == self.epoch);
+            let is_own = |it: &Record| match &it.event {
+                Event::Turn { grain, line, .. } => grain == self.grain && line.epoch == self.epoch,
+                _ => false,
+            };
             let last_turn = later.iter().rposition(is_own).unwrap();
             let withdrawal = later.iter().position(|it| it.status.process == *process && it.status.has_withdrawn);
             self.is_receiver_cut_off = self.end == End::Withdrawn

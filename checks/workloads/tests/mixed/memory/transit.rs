@@ -57,7 +57,10 @@ fn reports(
     matches: fn(&ActivityKind) -> bool,
 ) -> Vec<(ProcessId, Moment)> {
     let events = history.events.iter().filter(|event| event.at.time >= period.start.time && event.at < period.end);
-    let is_report = |event: &Event| matches!(event, Event::Activity(activity) if activity.grain == grain.identity() && matches(&activity.kind));
+    let is_report = |event: &Event| match event {
+        Event::Activity(activity) => activity.grain == grain.identity() && matches(&activity.kind),
+        _ => false,
+    };
     events.filter(|event| is_report(event)).filter_map(|event| Some((event.process?, event.at))).collect()
 }
 
