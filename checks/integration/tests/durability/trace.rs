@@ -140,7 +140,8 @@ async fn observe(cluster: ClusterContext, mut events: EventStream) {
 fn status(cluster: &ClusterContext) -> Status {
     // In this order, a concurrent rejoin cannot make the old member look healthy.
     let health = cluster.health();
-    let has_left = !matches!(health, Ok(()) | Err(Unhealthy::Isolated(_)));
+    let has_left =
+        !matches!(health, Ok(()) | Err(Unhealthy::Isolated(_) | Unhealthy::MovedState(_) | Unhealthy::WarmingUp));
     let member = cluster.id().to_string();
     let metrics = cluster.metrics().unwrap();
     Status {

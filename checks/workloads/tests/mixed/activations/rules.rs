@@ -98,11 +98,24 @@ fn each_grain_answers_after_the_recovery(history: &History) -> Verdict {
     Ok(())
 }
 
-/// Whether a fault has put their members into separate clusters. Nodes that replace all members, or that take over the
-/// backend of a stalled cluster, report no eviction.
+/// Whether a fault has put their members into separate clusters, of which one gives up. Nodes that replace all members,
+/// or that take over the backend of a stalled cluster, report no eviction.
 fn is_split_brain(history: &History, first: &Activation, second: &Activation) -> bool {
+    let is_stopped = |activation: &Activation| {
+        let mut later =
+            history.events.iter().filter(|it| it.at > second.began && it.process == Some(activation.process));
+        later.any(|event| match event.value {
+            Event::Cluster(ClusterEvent::Fenced { member, .. }) => Some(member) == activation.member,
+            Event::Cluster(ClusterEvent::ActivationsDiscarded { .. }) => true,
+            // A member that has stalled in its shutdown aborts its grains before it exits.
+            Event::Ended => Some(event.at) == activation.ended || activation.reason.as_deref() == Some("aborted"),
+            _ => false,
+        })
+    };
     let is_separated = |it: &Activation| history.may_be_evicted(it.process.host, &(first.began..second.began));
-    !is_one_cluster(history, first, second) && (is_separated(first) || is_separated(second))
+    !is_one_cluster(history, first, second)
+        && (is_separated(first) || is_separated(second))
+        && (is_stopped(first) || is_stopped(second) || is_cut_off_survivor(history, first, second))
 }
 
 /// A member that reaches neither the others nor the database cannot notice that a new node forms a second cluster.

@@ -18,6 +18,9 @@ const MIN_SILENCE: Duration = Duration::from_secs(2);
 /// A new member counts towards the majority after this time.
 const SETTLING_TIME: Duration = Duration::from_secs(1);
 
+/// A member that has stalled in its shutdown aborts its grains, and exits this soon without learning of its eviction.
+const EXIT_DELAY: Duration = Duration::from_secs(1);
+
 impl History {
     /// Whether a process has lost its membership, and the faults of this period justify that. It may find out later.
     pub(crate) fn is_rightly_evicted(&self, process: ProcessId, period: &Range<Moment>) -> bool {
@@ -25,15 +28,17 @@ impl History {
 
         let mut later = self.events_of(process).filter(|event| event.at.time >= period.start.time);
         self.may_be_evicted(process.host, period)
-            && later.any(|it| {
-                matches!(it.value, Event::Ended | Event::Cluster(Fenced { .. } | ActivationsDiscarded { .. }))
+            && later.any(|event| match event.value {
+                Event::Cluster(Fenced { .. } | ActivationsDiscarded { .. }) => true,
+                Event::Ended => event.at.time <= period.end.time + EXIT_DELAY,
+                _ => false,
             })
     }
 
     /// Whether the other members could take this one for dead during a period, or it could lose its majority.
     pub(crate) fn may_be_evicted(&self, host: Host, period: &Range<Moment>) -> bool {
         let own = self.faults_during(period).filter(|fault| silences(fault) && hosts_of(fault).contains(&host));
-        own.map(|fault| fault.duration).sum::<Duration>() >= MIN_SILENCE || self.may_be_outnumbered(period)
+        own.map(|fault| fault.duration).sum::<Duration>() >= MIN_SILENCE || self.may_be_outnumbered(host, period)
     }
 
     /// Whether two hosts could each serve a grain, without a way to learn of the other. A stalled host serves nothing.
@@ -57,7 +62,7 @@ impl History {
     }
 
     /// Whether half of the members have failed, or were joining or leaving during a failure.
-    fn may_be_outnumbered(&self, period: &Range<Moment>) -> bool {
+    fn may_be_outnumbered(&self, host: Host, period: &Range<Moment>) -> bool {
         let has_witness = self.setup.membership == Membership::Witness;
         // With a witness, only a side that runs and reaches the database can win.
         let divides = |fault: &Fault| match fault.action {
@@ -72,7 +77,10 @@ impl History {
         let mut absent: BTreeSet<_> = failures().flat_map(hosts_of).collect();
         absent.extend(faults.iter().filter(|fault| has_witness && cuts_database(fault)).flat_map(hosts_of));
         absent.extend(self.changing_hosts(self.moment_at(first.at.time.saturating_sub(SETTLING_TIME))..period.end));
-        failures().map(silence).sum::<Duration>() >= MIN_SILENCE && 2 * absent.len() >= self.setup.members
+        // The witness also evicts an unaffected member if its side is no larger than the other.
+        let other_side: BTreeSet<_> = faults.iter().filter(|fault| divides(fault)).flat_map(hosts_of).collect();
+        let may_lose = !has_witness || absent.contains(&host) || absent.len() + other_side.len() >= self.setup.members;
+        may_lose && failures().map(silence).sum::<Duration>() >= MIN_SILENCE && 2 * absent.len() >= self.setup.members
     }
 
     fn changing_hosts(&self, period: Range<Moment>) -> impl Iterator<Item = Host> {
