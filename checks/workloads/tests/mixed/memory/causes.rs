@@ -6,6 +6,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use gristmill::generated::simulation::ActivityKind;
 use gristmill::monitoring::{ClusterEvent, Operation};
 use gristmill::storage::{NewState, StorageError};
 use gristmill_testkit::FaultKind;
@@ -160,7 +161,22 @@ impl End<'_> {
         let mut hooks = self.history.observed::<Opened>().filter(|it| it.grain == grain && it.process == Some(process));
         let last_hook = hooks.rfind(|hook| self.activation.ended.is_some_and(|ended| hook.at < ended));
         let start = last_hook.map_or(self.life.start, |hook| hook.at.min(self.life.start));
+        let start = self.arrival().map_or(start, |arrival| arrival.min(start));
         self.history.is_deactivation_requested(grain, &(start..self.life.end))
+    }
+
+    /// When it has received a moved state. A paused member runs the hook much later.
+    fn arrival(&self) -> Option<Moment> {
+        let grain = self.activation.grain.identity();
+        for event in self.history.events_of(self.activation.process).rev().filter(|it| it.at < self.life.start) {
+            let Event::Activity(activity) = &event.value else { continue };
+            match activity.kind {
+                ActivityKind::StateArrived if activity.grain == grain => return Some(event.at),
+                ActivityKind::Deactivated { .. } if activity.grain == grain => break,
+                _ => {}
+            }
+        }
+        None
     }
 
     /// A grain that moves with nothing to save gives up its commit in doubt, which is reported as a stop.
