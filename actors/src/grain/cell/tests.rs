@@ -4,6 +4,7 @@ use std::sync::atomic::AtomicU64;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use gristmill_core::RequestId;
+use gristmill_core::ownership::DiscardScope;
 use gristmill_core::placement::moves::SealedParcel;
 use gristmill_core::placement::{Location, Unresolved};
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, Payload};
@@ -118,7 +119,7 @@ impl Activator for Reports {
 
     fn deactivate(&self, _: &Arc<Node>, _: &ClusterIdentity) {}
 
-    fn discard(&self, _: &Arc<Node>, _: Option<gristmill_messages::TopologyVersion>) {}
+    fn discard(&self, _: &Arc<Node>, _: DiscardScope, _: Option<gristmill_messages::TopologyVersion>) {}
 
     fn halt(&self, _: &Arc<Node>, _: Cause) {}
 
