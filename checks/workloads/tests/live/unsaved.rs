@@ -195,7 +195,7 @@ fn discard_on_the_successor_loses_nothing() {
         inject(world, Action::Restart, fleet.owner, SECOND).await;
         sleep(6 * SECOND).await;
         for member in (0..MEMBERS).filter(|member| *member != fleet.owner) {
-            inject(world, Action::Stall, member, 2 * SECOND).await;
+            inject(world, Action::Stall, member, SECOND * 3 / 2).await;
         }
         fleet.assert_nothing_is_lost().await;
         assert!(count_logged("discarding all activations") > 0);
