@@ -11,6 +11,7 @@
 //! `LOOP_MS` (300000) is how long members are replaced in each of two orders. `REPS` (10) is how often the sixth member
 //! joins. `RATE` (4000) limits the total calls per second; 0 means no limit. `DRAIN_MS` (2000) is how long the slowest
 //! grains take to deactivate. `WITNESS` (`stop-first`, or `start-first`) is the order whose members use the witness.
+//! `WARM_UP_MS` (0) is the warm-up of the members whose version has one.
 //!
 //! `PROGRAMS` is a comma-separated list of builds of this program. Each has a client and replaces all members of the
 //! previous build, until the first one is back. `.ci/update` uses this for a rolling upgrade from a released version,

@@ -137,6 +137,7 @@ pub(crate) async fn run(directory: &Path, listen: &str, pays: bool, seeds: &[&st
     let kind =
         Kind::new("counter", move || Counter { directory: grains.clone(), answer: Counted::default(), stored: None });
     let config = config(seeds).kind(kind).kind(alarm::kind(directory)).listen(listen);
+    let config = config.warm_up(Duration::from_millis(setting("WARM_UP_MS", 0)));
     let url = std::fs::read_to_string(directory.join(DATABASE)).ok();
     let mut config = match &url {
         Some(url) => {
