@@ -20,6 +20,7 @@ use crate::cluster::instance::{Instance, LeaveOutcome, run_stage};
 use crate::cluster::{ClusterMessage, ShutdownError, StartError};
 use crate::node::{Node, Role};
 use crate::system::admin::request::command::confirm_other_hosts;
+use crate::system::shutdown_status::SilentHost;
 use crate::telemetry::event::FenceReason;
 use crate::telemetry::statistics::{Level, Note, Subject};
 
@@ -104,7 +105,7 @@ impl Rejoin {
         next.retain_previous(instance);
 
         // The other hosts may have left meanwhile, or may be waiting for a successor.
-        if !next.node.hosts() && confirm_other_hosts(&next.node, &old.me).await.is_err() {
+        if !next.node.hosts() && confirm_other_hosts(&next.node, &old.me, SilentHost::Stays).await.is_err() {
             let note = Note::new(Subject::Operators, Level::Warning, "resumed hosting", "no other host was left");
             old.telemetry.events.log.add(note);
             next.node.depart(Cause::Command { hosts: true, grace });

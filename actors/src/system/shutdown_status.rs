@@ -30,13 +30,22 @@ pub(crate) async fn ask_shutdown_status(node: &Node, member: &Member, deadline: 
     Some(status)
 }
 
-/// The hosts other than `host` that answer that they do not stay.
-pub(super) async fn find_stopping_peers(node: &Node, host: &Member) -> Vec<MemberId> {
+/// What is assumed of a host that does not answer in time.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SilentHost {
+    Stays,
+    Stops,
+}
+
+/// The hosts other than `host` that do not stay.
+pub(super) async fn find_stopping_peers(node: &Node, host: &Member, silent: SilentHost) -> Vec<MemberId> {
     let deadline = deadline_in(SURVEY_TIMEOUT);
     let mut peers = node.view.load().topology().members().to_vec();
     peers.retain(|peer| peer.id != host.id && !peer.kinds.contains(DRAINED));
-    let stops =
-        |peer: Member| async move { (ask(node, &peer, deadline).await? != ShutdownStatus::Staying).then_some(peer.id) };
+    let stops = |peer: Member| async move {
+        let status = ask(node, &peer, deadline).await;
+        status.map_or(silent == SilentHost::Stops, |status| status != ShutdownStatus::Staying).then_some(peer.id)
+    };
     join_all(peers.into_iter().map(stops)).await.into_iter().flatten().collect()
 }
 

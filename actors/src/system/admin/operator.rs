@@ -83,7 +83,7 @@ pub enum OperatorError {
     #[error("the member is leaving; retry after it rejoins")]
     Leaving,
     /// No other member could host its grains. If this is detected only after the drain, the member resumes hosting on
-    /// its own.
+    /// its own. A member with a movable or write-behind kind does not count a host that fails to respond.
     #[error("no other member hosts {}: start one first, or have a drained one resume hosting", kinds.join(", "))]
     LastHost {
         /// The kinds that only this member hosts.

@@ -21,6 +21,12 @@ struct Room {
 
 #[gristmill::grain(memory, movable)]
 impl Room {
+    /// Leaves time to stall the next owner before it can fetch the state.
+    #[call(on_deactivate)]
+    async fn close(&mut self) {
+        sleep(SECOND / 2).await;
+    }
+
     fn hit(&mut self) {
         self.score += 1;
     }
@@ -76,7 +82,7 @@ fn name_on_member_1(cluster: &TestCluster, kind: &str) -> String {
     cluster.owned_by(1, kind).next().unwrap().identity
 }
 
-/// Stalls member 0, and begins to drain member 1 with a grace period of 3 s. Its room then has to wait.
+/// Begins to drain member 1 with a grace period of 3 s, and stalls member 0. The room then has to wait.
 async fn begin_slow_drain(kind: Kind, prepare: impl AsyncFnOnce(&TestCluster)) -> TestCluster {
     // Member 0 is not evicted in the meantime.
     let mut timing = Timing::lan();
@@ -87,8 +93,9 @@ async fn begin_slow_drain(kind: Kind, prepare: impl AsyncFnOnce(&TestCluster)) -
     RoomClient::new(&context, name_on_member_1(&cluster, RoomClient::KIND)).hit().await.unwrap();
     prepare(&cluster).await;
 
-    cluster.stall(0);
     spawn(async move { context.operator("test").grace(3 * SECOND).drain(context.id()).await });
+    becomes(async || cluster.member(0).context().topology().leaving().len(), 1).await;
+    cluster.stall(0);
     cluster
 }
 

@@ -8,7 +8,7 @@ use gristmill_messages::ClusterIdentity;
 
 use crate::call::reserved::{TOPIC_KIND, is_reserved_kind};
 use crate::node::{Node, Role};
-use crate::system::shutdown_status::find_stopping_peers;
+use crate::system::shutdown_status::{SilentHost, find_stopping_peers};
 use crate::telemetry::event::{ClusterEvent, Operation};
 use crate::telemetry::statistics::truncated;
 
@@ -61,7 +61,9 @@ impl OperatorCommand {
             CommandAction::Host(hosts) => {
                 let _intent = (!hosts).then(|| node.wind_down.intend_to_drain());
                 if !hosts {
-                    confirm_other_hosts(node, &node.me).await?;
+                    // A drain cannot be undone, so it would lose the memory if that host has failed.
+                    let silent = if node.config.hosting.keeps_memory { SilentHost::Stops } else { SilentHost::Stays };
+                    confirm_other_hosts(node, &node.me, silent).await?;
                 }
                 record(if hosts { Operation::Host } else { Operation::Drain });
                 node.depart(Cause::Command { hosts, grace: Duration::from_millis(self.grace) });
@@ -71,9 +73,13 @@ impl OperatorCommand {
     }
 }
 
-/// Like [`may_drain`], without the members that answer that they are about to leave.
-pub(crate) async fn confirm_other_hosts(node: &Node, member: &Member) -> Result<(), CommandRefusal> {
-    let stopping = find_stopping_peers(node, member).await;
+/// Like [`may_drain`], without the members that are about to leave.
+pub(crate) async fn confirm_other_hosts(
+    node: &Node,
+    member: &Member,
+    silent: SilentHost,
+) -> Result<(), CommandRefusal> {
+    let stopping = find_stopping_peers(node, member, silent).await;
     let view = node.view.load();
     let staying = view.topology().members().iter().filter(|it| !stopping.contains(&it.id)).cloned().collect();
     may_drain(&Topology::new(view.topology().version(), staying, Vec::new()), member)

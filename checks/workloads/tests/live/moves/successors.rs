@@ -183,6 +183,22 @@ fn member_that_does_not_respond_is_no_successor() {
 }
 
 #[test]
+fn drain_is_refused_if_the_other_host_has_just_failed() {
+    on_each_site(async |site| {
+        let hosts = site.start(&["a", "b"]).await;
+        let context = &hosts[0].context;
+        let is_here = |name: &u64| context.owner(("lobby", name.to_string())).unwrap().id == context.id();
+        let name = (GRAINS..1_000).find(is_here).unwrap();
+        add(context, name).await;
+        site.network.partition("a", "b");
+        hosts[1].cluster.shutdown(Shutdown::immediate()).await.unwrap();
+        let drained = drain(&hosts[0]).await;
+        assert_eq!(add(context, name).await, 2);
+        assert!(matches!(drained, Err(OperatorError::LastHost { .. })), "{drained:?}");
+    });
+}
+
+#[test]
 fn wait_ends_in_time_if_only_a_drained_member_remains() {
     on_each_site(async |site| {
         let hosts = site.start(&["a", "b"]).await;
