@@ -258,6 +258,15 @@ impl Ownership {
         self.config.keeps_memory && self.is_failing && self.service == Service::Paused(Stall::MayHideTakeover)
     }
 
+    /// The generation in which a member with the witness has stalled, if it has served nothing since and may be dead.
+    /// Owners that [continue](Owners::continues) it are no other cluster. `None` after a failed poll, because the
+    /// member may then have served beside another cluster before its stall.
+    #[must_use]
+    pub fn stalled_generation(&self, environment: Environment<'_>) -> Option<u64> {
+        let may_be_evicted = environment.has_witness && environment.may_be_dead;
+        self.generation.filter(|_| may_be_evicted && self.is_paused() && !self.is_displaced && !self.is_failing)
+    }
+
     const fn is_paused(&self) -> bool {
         matches!(self.service, Service::Paused(_))
     }
@@ -312,8 +321,12 @@ impl Ownership {
 
     fn read(&mut self, environment: Environment<'_>, reading: Reading, mut poll: Poll, out: &mut OwnershipOut) {
         let Environment { now, topology, .. } = environment;
-        self.is_failing = false;
         let is_joined = reading.owners.is_joined(topology) || reading.is_shared && self.is_starting();
+        if !is_joined && reading.owners.continues(self.stalled_generation(environment)) {
+            // All members that it knew have left during its stall. It stays paused until the witness stops it.
+            return;
+        }
+        self.is_failing = false;
         if self.observe(now, &reading, is_joined) {
             self.discard(&mut poll, out);
         }

@@ -90,6 +90,12 @@ impl Owners {
         self.count_in(topology) > 0
     }
 
+    /// Whether the owners continue a cluster that had the witness and this generation, even if all of them are new.
+    #[must_use]
+    pub fn continues(&self, generation: Option<u64>) -> bool {
+        self.has_witness && self.generation > FIRST_GENERATION && generation == Some(self.generation)
+    }
+
     /// How many of the owners the topology contains.
     pub(super) fn count_in(&self, topology: &Topology) -> usize {
         let known = |id: MemberId| topology.members().iter().chain(topology.leaving()).any(|member| member.id == id);

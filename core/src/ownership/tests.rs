@@ -18,6 +18,7 @@ struct Fixture {
     machine: Ownership,
     record: Owners,
     has_witness: bool,
+    may_be_dead: bool,
     is_down: bool,
     discards: usize,
     precautions: usize,
@@ -41,6 +42,7 @@ impl Fixture {
             machine,
             record,
             has_witness: false,
+            may_be_dead: false,
             is_down: false,
             discards: 0,
             precautions: 0,
@@ -57,8 +59,13 @@ impl Fixture {
         let mut next = Some(Input::Tick);
         let mut out = Outbox::new();
         while let Some(input) = next.take() {
-            let environment =
-                Environment { now, topology, may_be_dead: false, is_isolated: false, has_witness: self.has_witness };
+            let environment = Environment {
+                now,
+                topology,
+                may_be_dead: self.may_be_dead,
+                is_isolated: false,
+                has_witness: self.has_witness,
+            };
             self.machine.handle(environment, input, &mut out);
             self.is_refused |= out.drain_events().any(|event| matches!(event, Event::Refused(_)));
             for effect in out.drain_effects() {
@@ -115,6 +122,22 @@ fn witness_replaces_other_owners_without_a_challenge() {
     member.tick(1);
     assert!(member.record.is_joined(&topology(5)) && member.record.has_witness && member.record.generation != 7);
     assert_eq!(member.discards, 1);
+}
+
+#[test]
+fn eviction_by_the_own_cluster_is_no_conflict() {
+    let cases = [(true, false, 7, 0), (true, false, 8, 1), (false, false, 7, 1), (true, true, 7, 1)];
+    for (has_witness, was_down, generation, conflicts) in cases {
+        let mut member = Fixture::new(Owners { generation: 7, ..Owners::of("shop", &topology(5)) });
+        member.has_witness = has_witness;
+        member.is_down = was_down;
+        member.tick(1);
+        member.is_down = false;
+        member.may_be_dead = true;
+        member.record = Owners { generation, has_witness, ..Owners::of("shop", &topology(6)) };
+        member.tick(10);
+        assert_eq!((member.record.conflicts, member.machine.lease()), (conflicts, Timestamp::ZERO));
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@ use gristmill_core::ownership::STORAGE_TIMEOUT;
 use gristmill_messages::logging;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use super::access::watch_access;
@@ -41,6 +41,7 @@ pub(crate) struct StorageState {
     storage: Store,
     tasks: Tasks,
     hosting_tasks: Tasks,
+    stalled_generation: watch::Receiver<Option<u64>>,
 }
 
 #[async_trait]
@@ -56,11 +57,12 @@ impl Actor for StorageActor {
     ) -> Result<StorageState, ActorProcessingErr> {
         let mut tasks = Tasks::default();
         let (report, acquired) = oneshot::channel();
+        let (stalls, stalled_generation) = watch::channel(None);
         {
             // The ownership detects stalls, so it must stall whenever its storage operations do.
             let control = node.control_store(&storage);
             let _runtime = control.runtime().map(Handle::enter);
-            let ownership = hold_ownership(Arc::clone(&node), control.clone(), report);
+            let ownership = hold_ownership(Arc::clone(&node), control.clone(), stalls, report);
             tasks.spawn("storage ownership renewal", ownership, &myself, StorageMessage::Panicked);
         }
 
@@ -77,7 +79,7 @@ impl Actor for StorageActor {
             let access = watch_access(Arc::clone(&node), storage.clone());
             tasks.spawn("storage access check", access, &myself, StorageMessage::Panicked);
         }
-        Ok(StorageState { node, storage, tasks, hosting_tasks: Tasks::default() })
+        Ok(StorageState { node, storage, tasks, hosting_tasks: Tasks::default(), stalled_generation })
     }
 
     async fn handle(
@@ -86,7 +88,7 @@ impl Actor for StorageActor {
         message: StorageMessage,
         state: &mut StorageState,
     ) -> Result<(), ActorProcessingErr> {
-        let StorageState { node, storage, tasks, hosting_tasks } = state;
+        let StorageState { node, storage, tasks, hosting_tasks, .. } = state;
         match message {
             StorageMessage::StartHosting => {
                 let cluster = ClusterContext::new(Arc::clone(node));
@@ -122,7 +124,9 @@ impl Actor for StorageActor {
         if state.node.config.witness && matches!(state.node.departure.fenced(), Some(FenceReason::DeclaredDead { .. }))
         {
             let storage = state.node.control_store(&state.storage);
-            let reported = timeout(STORAGE_TIMEOUT, owners::report_replacement(&state.node, &storage)).await;
+            let stalled_generation = *state.stalled_generation.borrow();
+            let report = owners::report_replacement(&state.node, &storage, stalled_generation);
+            let reported = timeout(STORAGE_TIMEOUT, report).await;
             if !matches!(reported, Ok(Ok(()))) {
                 logging::warn!(?reported, "failed to check whether another cluster has replaced this member's");
             }
@@ -132,8 +136,13 @@ impl Actor for StorageActor {
 }
 
 /// Acquires the ownership and reports the result. Stops the node if another cluster later turns out to own the backend.
-async fn hold_ownership(node: Arc<Node>, storage: ControlStore, report: oneshot::Sender<Result<(), StorageRefusal>>) {
-    let mut ownership = OwnershipDriver::new(Arc::clone(&node), storage);
+async fn hold_ownership(
+    node: Arc<Node>,
+    storage: ControlStore,
+    stalls: watch::Sender<Option<u64>>,
+    report: oneshot::Sender<Result<(), StorageRefusal>>,
+) {
+    let mut ownership = OwnershipDriver::new(Arc::clone(&node), storage, stalls);
     if let Err(refusal) = ownership.acquire().await {
         let _ = report.send(Err(refusal));
         return;

@@ -109,10 +109,15 @@ pub(super) async fn release(storage: &ControlStore, member: MemberId) -> Result<
 }
 
 /// Counts a conflict if another cluster has replaced that of this evicted member, which may have saved state since.
-pub(super) async fn report_replacement(node: &Node, storage: &ControlStore) -> Result<(), StorageError> {
+pub(super) async fn report_replacement(
+    node: &Node,
+    storage: &ControlStore,
+    stalled_generation: Option<u64>,
+) -> Result<(), StorageError> {
     loop {
         let Reading { version, mut owners, .. } = read(storage).await?;
-        if owners.members.is_empty() || owners.is_joined(node.view.load().topology()) {
+        let is_own = owners.is_joined(node.view.load().topology()) || owners.continues(stalled_generation);
+        if owners.members.is_empty() || is_own {
             return Ok(());
         }
         owners.conflicts = owners.conflicts.saturating_add(1);

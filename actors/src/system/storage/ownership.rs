@@ -10,6 +10,7 @@ use gristmill_core::membership::Downing;
 use gristmill_core::ownership::{Config, Effect, Environment, Event, Input, Ownership, STORAGE_TIMEOUT};
 use gristmill_messages::logging;
 use gristmill_storage::StorageError;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use super::comparison::{BackendComparison, compare};
@@ -42,10 +43,12 @@ pub(super) struct OwnershipDriver {
     /// Startup waits until this time for the backend ids of the members that it has joined. The comparison is then
     /// repeated in the background.
     compare_until: Instant,
+    /// Publishes [`Ownership::stalled_generation`].
+    stalled_generation: watch::Sender<Option<u64>>,
 }
 
 impl OwnershipDriver {
-    pub(super) fn new(node: Arc<Node>, storage: ControlStore) -> Self {
+    pub(super) fn new(node: Arc<Node>, storage: ControlStore, stalled_generation: watch::Sender<Option<u64>>) -> Self {
         let config = Config {
             cluster: node.config.name.clone(),
             me: node.me.id,
@@ -63,6 +66,7 @@ impl OwnershipDriver {
             next_tick: now,
             operation: pending().boxed(),
             compare_until: now + STORAGE_TIMEOUT,
+            stalled_generation,
         }
     }
 
@@ -116,6 +120,7 @@ impl OwnershipDriver {
         };
         let mut out = Outbox::new();
         self.machine.handle(environment, input, &mut out);
+        self.stalled_generation.send_replace(self.machine.stalled_generation(environment));
 
         for effect in out.drain_effects() {
             self.perform(effect);

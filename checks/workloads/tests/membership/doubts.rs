@@ -108,6 +108,26 @@ fn member_replaced_in_a_stall_serves_no_older_state() {
 }
 
 #[test]
+fn member_that_stalls_through_a_deploy_resets_no_room() {
+    for seed in seeds_or(3) {
+        run_once(World::builder(), seed, async |world| {
+            let client = world.start(3, kinds()).await;
+            sleep(2 * SECOND).await;
+            world.inject(Fault::new(Action::Stall, 0, 40 * SECOND));
+            for member in 1..3 {
+                sleep(10 * SECOND).await;
+                world.inject(Fault::new(Action::Restart, member, SECOND));
+            }
+            sleep(10 * SECOND).await;
+            assert_eq!(visit(&client).await, [1; GRAINS]);
+            world.await_recovery().await;
+            sleep(10 * SECOND).await;
+            assert_eq!(visit(&client).await, [2; GRAINS], "seed {seed}");
+        });
+    }
+}
+
+#[test]
 fn crash_in_a_long_outage_costs_only_that_member() {
     for outage in [75, 130].map(Duration::from_secs) {
         run_once(World::builder(), 1, async |world| {
