@@ -2,9 +2,10 @@ use std::sync::Arc;
 
 use gristmill_core::ownership::STORAGE_TIMEOUT;
 use gristmill_messages::logging;
+use gristmill_transport::watch;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::runtime::Handle;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::access::watch_access;
@@ -57,7 +58,8 @@ impl Actor for StorageActor {
     ) -> Result<StorageState, ActorProcessingErr> {
         let mut tasks = Tasks::default();
         let (report, acquired) = oneshot::channel();
-        let (stalls, stalled_generation) = watch::channel(None);
+        let stalls = watch::Sender::new(None);
+        let stalled_generation = stalls.subscribe();
         {
             // The ownership detects stalls, so it must stall whenever its storage operations do.
             let control = node.control_store(&storage);

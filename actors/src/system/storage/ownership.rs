@@ -10,7 +10,7 @@ use gristmill_core::membership::Downing;
 use gristmill_core::ownership::{Config, Effect, Environment, Event, Input, Ownership, STORAGE_TIMEOUT};
 use gristmill_messages::logging;
 use gristmill_storage::StorageError;
-use tokio::sync::watch;
+use gristmill_transport::watch;
 use tokio::time::{Instant, sleep_until};
 
 use super::comparison::{BackendComparison, compare};
