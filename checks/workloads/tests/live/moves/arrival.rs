@@ -1,5 +1,7 @@
 //! The `on_activate` of a moved grain fails for a while.
 
+use std::time::Duration;
+
 use gristmill::storage::StorageError;
 use gristmill::{
     Call, DeactivationReason, ErrorCode, Grain, GrainContext, GrainError, GrainRef, Kind, Reply, State, Timing,
@@ -100,4 +102,15 @@ async fn deletion_resets_a_grain_that_cannot_start() {
         sleep(10 * SECOND).await;
         assert_eq!(add(&lobby).await, 1, "{hooks:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn deletion_does_not_depend_on_the_last_backoff() {
+    let script = Script::default();
+    script.set(Hooks::FailToStart(ErrorCode::Unavailable));
+    let cluster = TestCluster::builder().members(1).timing(Timing::lan()).kind(script.kind()).start().await;
+    // The timer of the only backoff fires at the deadline.
+    let deadline = Timing::lan().retry.min + Duration::from_millis(1);
+    let lobby = cluster.member(0).context().grain(("lobby", "main")).deadline(deadline);
+    lobby.delete().await.unwrap();
 }
