@@ -8,6 +8,7 @@ use gristmill::{
     ClusterActor, ClusterArguments, ClusterConfig, ClusterConfigBuilder, ClusterContext, ClusterMessage, Kind,
     MemoryNetwork, Shutdown, Turn,
 };
+use gristmill_support::log::{capture_log, count_logged};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -103,6 +104,19 @@ async fn stop_and_drain_follow_on_stop() {
         let node = nodes.recv().await.unwrap();
         assert_eq!(MeterClient::new(&node.context, "a").add().await.unwrap(), count);
         end(&node.root);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stop_without_on_stop_warns_of_movable_state() {
+    capture_log();
+    for (config, warnings) in [(config().on_stop(Shutdown::graceful(MINUTE)), 0), (config(), 1)] {
+        let mut nodes = Supervisor::start(config.build().unwrap()).await;
+        let node = nodes.recv().await.unwrap();
+        MeterClient::new(&node.context, "a").add().await.unwrap();
+        node.root.stop(None);
+        nodes.recv().await.unwrap();
+        assert_eq!(count_logged("skip on_deactivate and lose movable state"), warnings);
     }
 }
 
