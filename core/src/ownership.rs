@@ -18,11 +18,19 @@
 //! - The member has stalled for so long that a challenge may have succeeded. Its [lease](Ownership::lease) has then
 //!   expired, and no turn starts until it has verified the ownership.
 //!
-//! If that verification fails, the member has no evidence either way. It discards what it can load again, and serves.
-//! [State that exists only in memory](Config::keeps_memory) is kept:
+//! If that verification fails, the member discards and serves. With [`Config::keeps_memory`], it stays paused instead
+//! if the stall was as long as a challenge.
 //!
-//! - If the stall was shorter than a challenge, that state stays in use.
-//! - After any other stall, the member stays paused until it has read the record.
+//! # Evidence
+//! Memory that moves cannot be loaded again, so a discard [spares](DiscardScope) it unless another cluster may have
+//! *started turns* during the member's life. That takes one of these:
+//!
+//! - Another cluster has changed the generation that the member knew.
+//! - A member that was not paused has counted a conflict.
+//! - The member finds other owners or another generation after a stall that was as long as a challenge.
+//! - Both sides of a partition are allowed to run.
+//!
+//! Owners that do not answer are no evidence. They may have left during an outage, and could not update the record.
 //!
 //! The passing of time renews the lease, not the backend, so an outage of the backend pauses nothing.
 //!

@@ -99,13 +99,13 @@ pub enum Effect {
     Discard(DiscardScope),
 }
 
-/// The activations and parcels that a discard applies to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The activations and parcels that a discard applies to, in ascending order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiscardScope {
-    /// All of them, because there is evidence of another cluster.
-    All,
     /// All but those whose memory can move, because the discard is only a precaution.
     Precaution,
+    /// All of them, because there is evidence of another cluster.
+    All,
 }
 
 /// An event emitted by [`Ownership`].
@@ -131,13 +131,12 @@ enum Service {
     Stopped,
 }
 
-/// What a stall means if the record cannot be read afterwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stall {
-    /// It was shorter than a challenge.
-    Harmless,
-    /// It may have let a challenge succeed.
-    MayHideTakeover,
+struct Stall {
+    /// It was long enough for a challenge to succeed.
+    may_hide_takeover: bool,
+    /// The generation that the member has owned until then. `None` if its last poll did not show that.
+    generation: Option<u64>,
 }
 
 /// A read of the record, and the write that follows from it.
@@ -145,7 +144,7 @@ enum Stall {
 struct Poll {
     begun_at: Timestamp,
     retries: u32,
-    has_discarded: bool,
+    discarded: Option<DiscardScope>,
     /// The write in progress, if its success changes the state.
     write: Option<Write>,
 }
@@ -153,7 +152,7 @@ struct Poll {
 #[derive(Debug)]
 enum Write {
     Challenge { poll_interval: Duration },
-    Own { generation: u64, former_name: Option<String> },
+    Own { generation: u64, precaution_after: u64, former_name: Option<String> },
 }
 
 /// Acquires the ownership for one member, answers challenges, and detects that another cluster has used the backend.
@@ -174,8 +173,8 @@ pub struct Ownership {
     is_failing: bool,
     /// The generation that the activations belong to.
     generation: Option<u64>,
-    /// The record has passed to another cluster, so it needs a new generation when it is taken back.
-    is_displaced: bool,
+    /// The record has passed to another cluster. Taking it back needs a new generation, and at least this discard.
+    displacement: Option<DiscardScope>,
     /// The last count of conflicts.
     conflicts: u64,
     /// When that count was first read.
@@ -197,7 +196,7 @@ impl Ownership {
             idle_ticks: 0,
             is_failing: false,
             generation: None,
-            is_displaced: false,
+            displacement: None,
             conflicts: 0,
             conflicts_since: now,
         }
@@ -210,13 +209,7 @@ impl Ownership {
             return;
         }
         if now >= self.awake_until {
-            // A challenge may have gone unanswered, and the poll in progress may be older than that.
-            self.phase = Phase::Unknown;
-            self.poll = None;
-            self.ticked_at = now;
-            if matches!(self.service, Service::Serving | Service::Paused(Stall::Harmless)) {
-                self.service = Service::Paused(self.stall(now));
-            }
+            self.pause(now);
             self.tick(environment, out);
             return;
         }
@@ -255,26 +248,39 @@ impl Ownership {
     /// Whether the member stays paused until the backend is available again.
     #[must_use]
     pub fn awaits_backend(&self) -> bool {
-        self.config.keeps_memory && self.is_failing && self.service == Service::Paused(Stall::MayHideTakeover)
+        self.config.keeps_memory && self.is_failing && self.may_have_missed_takeover()
     }
 
-    /// The generation in which a member with the witness has stalled, if it has served nothing since and may be dead.
-    /// Owners that [continue](Owners::continues) it are no other cluster. `None` after a failed poll, because the
-    /// member may then have served beside another cluster before its stall.
+    /// The generation in which the member has stalled, if it has started no turn since. `None` if it was not certain
+    /// of the ownership at that time, because it may then have served beside another cluster.
     #[must_use]
-    pub fn stalled_generation(&self, environment: Environment<'_>) -> Option<u64> {
-        let may_be_evicted = environment.has_witness && environment.may_be_dead;
-        self.generation.filter(|_| may_be_evicted && self.is_paused() && !self.is_displaced && !self.is_failing)
+    pub const fn stalled_generation(&self) -> Option<u64> {
+        if let Service::Paused(stall) = self.service { stall.generation } else { None }
     }
 
     const fn is_paused(&self) -> bool {
         matches!(self.service, Service::Paused(_))
     }
 
-    /// Classifies the stall that ends now.
-    fn stall(&self, now: Timestamp) -> Stall {
-        let is_short = now.since(self.awake_until) < self.config.poll_interval * (CHALLENGE_POLLS - LEASE_POLLS);
-        if is_short { Stall::Harmless } else { Stall::MayHideTakeover }
+    const fn may_have_missed_takeover(&self) -> bool {
+        matches!(self.service, Service::Paused(Stall { may_hide_takeover: true, .. }))
+    }
+
+    /// Handles the stall that ends now.
+    fn pause(&mut self, now: Timestamp) {
+        let is_long = now.since(self.awake_until) >= self.config.poll_interval * (CHALLENGE_POLLS - LEASE_POLLS);
+        match &mut self.service {
+            Service::Serving => {
+                let generation = self.generation.filter(|_| self.phase == Phase::Owning && !self.is_failing);
+                self.service = Service::Paused(Stall { may_hide_takeover: is_long, generation });
+            }
+            Service::Paused(stall) => stall.may_hide_takeover |= is_long,
+            Service::Starting | Service::Stopped => {}
+        }
+        // A challenge may have gone unanswered, and the poll in progress may be older than that.
+        self.phase = Phase::Unknown;
+        self.poll = None;
+        self.ticked_at = now;
     }
 
     fn tick(&mut self, environment: Environment<'_>, out: &mut OwnershipOut) {
@@ -301,7 +307,7 @@ impl Ownership {
         let is_due = self.phase != Phase::Owning || is_active || self.idle_ticks >= interval;
         if is_due && (!may_be_dead || self.service != Service::Serving) {
             self.idle_ticks = 0;
-            self.poll = Some(Poll { begun_at: now, retries: 0, has_discarded: false, write: None });
+            self.poll = Some(Poll { begun_at: now, retries: 0, discarded: None, write: None });
             out.effect(Effect::Read);
         }
     }
@@ -322,16 +328,16 @@ impl Ownership {
     fn read(&mut self, environment: Environment<'_>, reading: Reading, mut poll: Poll, out: &mut OwnershipOut) {
         let Environment { now, topology, .. } = environment;
         let is_joined = reading.owners.is_joined(topology) || reading.is_shared && self.is_starting();
-        if !is_joined && reading.owners.continues(self.stalled_generation(environment)) {
+        let may_be_evicted = environment.has_witness && environment.may_be_dead;
+        if may_be_evicted && !is_joined && reading.owners.continues(self.stalled_generation()) {
             // All members that it knew have left during its stall. It stays paused until the witness stops it.
             return;
         }
         self.is_failing = false;
-        if self.observe(now, &reading, is_joined) {
-            self.discard(&mut poll, out);
-        }
+        let scope = self.observe(now, &reading, is_joined);
+        self.discard(scope, &mut poll, out);
 
-        let Reading { version, owners: stored, .. } = reading;
+        let Reading { version, owners: mut stored, .. } = reading;
         let mut own = self.own_record(environment);
         let is_split_off = self.is_split_off(environment);
         // Owners without a storage backend never update the record.
@@ -344,29 +350,34 @@ impl Ownership {
             is_joined,
             is_maintainer: self.is_owner(topology) || self.is_starting() || is_split_off || is_neglected,
             is_split_off,
-            is_displaced: self.is_displaced,
+            is_displaced: self.displacement.is_some(),
             is_quiet: now.since(self.conflicts_since) >= self.config.poll_interval * QUIET_POLLS,
             may_be_dead: environment.may_be_dead && !self.is_starting(),
-            has_discarded: poll.has_discarded,
+            has_discarded: poll.discarded.is_some(),
         };
 
         match decide(situation) {
             Decision::Wait => {}
             Decision::Accept => self.verified(&poll),
             Decision::Claim { starts_generation, counts_conflict } => {
-                own.generation = stored.generation.max(FIRST_GENERATION);
                 let polls =
                     if is_joined { stored.poll_interval(self.config.poll_interval) } else { self.config.poll_interval };
                 own.poll_milliseconds = wall_time::millis(polls);
-                own.conflicts = stored.conflicts.saturating_add(u64::from(counts_conflict));
                 if starts_generation {
                     self.start_generation(&mut own, &stored);
+                } else {
+                    own.continue_generation(&stored, topology);
+                }
+                if counts_conflict {
+                    // The other cluster still runs, and another generation must start when it is gone.
+                    own.count_conflict(false);
                 }
                 self.claim(version, stored, own, poll, out);
             }
             Decision::CountConflict => {
+                stored.count_conflict(self.stalled_generation().is_some());
                 self.poll = Some(Poll { write: None, ..poll });
-                out.effect(Effect::Write(version, Owners { conflicts: stored.conflicts.saturating_add(1), ..stored }));
+                out.effect(Effect::Write(version, stored));
             }
             Decision::Challenge => self.challenge(topology, version, stored, poll, out),
             Decision::ShareChallenge => {
@@ -386,11 +397,14 @@ impl Ownership {
         own
     }
 
+    /// Conflicts are counted per generation, so `own` gets none of the stored ones.
     fn start_generation(&mut self, own: &mut Owners, stored: &Owners) {
         own.generation = self.rng.random_range(FIRST_GENERATION + 1..=u64::MAX);
-        // Conflicts are counted per generation, so the stored ones are dropped. One that this write counts
-        // remains: the other cluster still runs, and another generation must start when it is gone.
-        own.conflicts -= stored.conflicts;
+        // The challenge of this cluster has counted one.
+        let own_conflicts = u64::from(matches!(self.phase, Phase::Challenging(_)));
+        if stored.serving_conflicts() <= own_conflicts {
+            own.precaution_after = stored.generation;
+        }
     }
 
     /// Replaces the stored record with that of the member's cluster, if they differ.
@@ -400,33 +414,52 @@ impl Ownership {
             return;
         }
         let former_name = Some(stored.cluster).filter(|name| !name.is_empty() && *name != own.cluster);
-        self.poll = Some(Poll { write: Some(Write::Own { generation: own.generation, former_name }), ..poll });
+        let write = Write::Own { generation: own.generation, precaution_after: own.precaution_after, former_name };
+        self.poll = Some(Poll { write: Some(write), ..poll });
         out.effect(Effect::Write(version, own));
     }
 
-    /// Takes note of the record. Returns whether it shows that another cluster may have used the backend.
-    fn observe(&mut self, now: Timestamp, reading: &Reading, is_joined: bool) -> bool {
-        let Owners { generation, conflicts, .. } = reading.owners;
+    /// Takes note of the record. Returns what to discard if it shows that another cluster may have used the backend.
+    fn observe(&mut self, now: Timestamp, reading: &Reading, is_joined: bool) -> Option<DiscardScope> {
+        let Owners { generation, conflicts, precaution_after, .. } = reading.owners;
         if self.conflicts != conflicts {
             self.conflicts = conflicts;
             self.conflicts_since = now;
         }
         if reading.version.is_none() && self.generation.is_none() {
             // No cluster has used the backend before.
-            self.is_displaced = true;
-            return false;
+            self.displacement = Some(DiscardScope::Precaution);
+            return None;
+        }
+        if is_joined {
+            return self.enter_generation(generation, precaution_after);
         }
 
         let known = self.generation.replace(generation);
-        if is_joined {
-            self.is_displaced = false;
-            return generation > FIRST_GENERATION && known.is_some_and(|known| known != generation);
-        }
         // Both sides of a partition have the same generation, so it proves nothing about the time of a stall.
         let is_unproven = generation == 0 || self.is_paused();
-        let has_changed = known != Some(generation) || is_unproven && !self.is_displaced;
-        self.is_displaced |= has_changed;
-        has_changed
+        let has_changed = known != Some(generation) || is_unproven && self.displacement.is_none();
+        // The owners in the first record that a member reads may be its predecessors.
+        let is_takeover = known.is_some_and(|known| known != generation || generation == 0);
+        let scope = has_changed.then(|| self.scope(is_takeover));
+        self.displacement = self.displacement.max(scope);
+        scope
+    }
+
+    /// Takes note of a record of the member's own cluster. Returns what to discard if its generation is new.
+    fn enter_generation(&mut self, generation: u64, precaution_after: u64) -> Option<DiscardScope> {
+        let displacement = self.displacement.take();
+        let known = self.generation.replace(generation)?;
+        let is_precaution = known != 0 && known == precaution_after && displacement != Some(DiscardScope::All);
+        (generation > FIRST_GENERATION && generation != known).then(|| self.scope(!is_precaution))
+    }
+
+    const fn scope(&self, has_evidence: bool) -> DiscardScope {
+        if has_evidence || self.may_have_missed_takeover() || self.config.allows_split_brain {
+            DiscardScope::All
+        } else {
+            DiscardScope::Precaution
+        }
     }
 
     fn challenge(
@@ -437,10 +470,11 @@ impl Ownership {
         poll: Poll,
         out: &mut OwnershipOut,
     ) {
+        let mut challenge = Owners { challenged_by: self.config.me.to_string(), ..stored.clone() };
         // A paused member counts too, because the turns that were running during its stall may still write.
-        let runs_grains = !self.is_starting() || self.outlives_refusal(topology);
-        let conflicts = stored.conflicts.saturating_add(u64::from(runs_grains));
-        let challenge = Owners { challenged_by: self.config.me.to_string(), conflicts, ..stored.clone() };
+        if !self.is_starting() || self.outlives_refusal(topology) {
+            challenge.count_conflict(self.stalled_generation().is_some());
+        }
         self.poll = Some(Poll {
             write: Some(Write::Challenge { poll_interval: stored.poll_interval(self.config.poll_interval) }),
             ..poll
@@ -462,12 +496,9 @@ impl Ownership {
             Some(Write::Challenge { poll_interval }) => {
                 self.await_answer(now, self.config.me.to_string(), poll_interval)
             }
-            Some(Write::Own { generation, former_name }) => {
-                let known = self.generation.replace(generation);
-                if generation > FIRST_GENERATION && known.is_some_and(|known| known != generation) {
-                    self.discard(&mut poll, out);
-                }
-                self.is_displaced = false;
+            Some(Write::Own { generation, precaution_after, former_name }) => {
+                let scope = self.enter_generation(generation, precaution_after);
+                self.discard(scope, &mut poll, out);
                 if let Some(name) = former_name {
                     out.event(Event::Renamed(name));
                 }
@@ -512,10 +543,10 @@ impl Ownership {
         self.service = Service::Serving;
     }
 
-    fn discard(&self, poll: &mut Poll, out: &mut OwnershipOut) {
-        if !self.is_starting() && !poll.has_discarded {
-            poll.has_discarded = true;
-            out.effect(Effect::Discard(DiscardScope::All));
+    fn discard(&self, scope: Option<DiscardScope>, poll: &mut Poll, out: &mut OwnershipOut) {
+        if let Some(wider) = scope.filter(|_| scope > poll.discarded && !self.is_starting()) {
+            poll.discarded = scope;
+            out.effect(Effect::Discard(wider));
         }
     }
 }

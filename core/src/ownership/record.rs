@@ -51,6 +51,13 @@ pub struct Owners {
     /// The longest poll interval among the members that have written the record, which a challenger must allow for.
     #[prost(uint64, tag = "8")]
     pub poll_milliseconds: u64,
+    /// How many of the conflicts come from members that have started no turn since a stall.
+    #[prost(uint64, tag = "9")]
+    pub paused_conflicts: u64,
+    /// The previous generation, if the owners have ended it without evidence that another cluster was serving.
+    /// Otherwise zero.
+    #[prost(fixed64, tag = "10")]
+    pub precaution_after: u64,
 }
 
 /// A member in [`Owners`].
@@ -96,6 +103,26 @@ impl Owners {
         self.has_witness && self.generation > FIRST_GENERATION && generation == Some(self.generation)
     }
 
+    /// Takes over the generation of the record that this one replaces. `topology` is that of the new owners.
+    pub(super) fn continue_generation(&mut self, stored: &Self, topology: &Topology) {
+        self.generation = stored.generation.max(FIRST_GENERATION);
+        self.conflicts = stored.conflicts;
+        self.paused_conflicts = stored.paused_conflicts;
+        // To the new owners, the precaution of another cluster was a takeover.
+        self.precaution_after = if stored.is_joined(topology) { stored.precaution_after } else { 0 };
+    }
+
+    /// Counts a conflict of a member that is outside the cluster of the owners.
+    pub fn count_conflict(&mut self, is_paused: bool) {
+        self.conflicts = self.conflicts.saturating_add(1);
+        self.paused_conflicts = self.paused_conflicts.saturating_add(u64::from(is_paused));
+    }
+
+    /// The conflicts of members that may have started turns. Version 0.1.4 makes all of them count when it writes.
+    pub(super) const fn serving_conflicts(&self) -> u64 {
+        self.conflicts.saturating_sub(self.paused_conflicts)
+    }
+
     /// How many of the owners the topology contains.
     pub(super) fn count_in(&self, topology: &Topology) -> usize {
         let known = |id: MemberId| topology.members().iter().chain(topology.leaving()).any(|member| member.id == id);
@@ -132,9 +159,16 @@ mod tests {
             process: Some(Process { namespace: "boot".into(), pid: 300 }),
             ..Owners::default()
         };
-        let current =
-            Owners { generation: 9, has_witness: true, conflicts: 2, poll_milliseconds: 500, ..released.clone() };
-        let fields: [&[u8]; 9] = [
+        let current = Owners {
+            generation: 9,
+            has_witness: true,
+            conflicts: 2,
+            poll_milliseconds: 500,
+            paused_conflicts: 1,
+            precaution_after: 7,
+            ..released.clone()
+        };
+        let fields: [&[u8]; 11] = [
             b"\x0a\x04shop",
             b"\x12\x12\x0a\x013\x12\x0d10.0.0.3:7711",
             b"\x12\x12\x0a\x014\x12\x0d10.0.0.4:7711",
@@ -144,6 +178,8 @@ mod tests {
             b"\x30\x01",
             b"\x38\x02",
             b"\x40\xf4\x03",
+            b"\x48\x01",
+            b"\x51\x07\0\0\0\0\0\0\0",
         ];
         for (owners, bytes) in [(released, fields[..5].concat()), (current, fields.concat())] {
             assert_eq!(owners.encode_to_vec(), bytes);

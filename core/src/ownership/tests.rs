@@ -1,6 +1,7 @@
 use alloc::string::ToString;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::ops::Range;
 use core::time::Duration;
 
 use gristmill_messages::{MemberId, TopologyVersion};
@@ -11,6 +12,10 @@ use crate::{Member, Outbox, Timestamp};
 
 fn topology(id: u128) -> Topology {
     Topology::new(TopologyVersion::new(1), vec![Member::new(MemberId::new(id), "a:1", [])], Vec::new())
+}
+
+fn record_of(id: u128, generation: u64) -> Owners {
+    Owners { generation, ..Owners::of("shop", &topology(id)) }
 }
 
 /// Member 5, alone in its cluster, and the record.
@@ -27,6 +32,12 @@ struct Fixture {
 
 impl Fixture {
     fn new(record: Owners) -> Self {
+        let mut fixture = Self::unstarted(record);
+        fixture.tick(0);
+        fixture
+    }
+
+    fn unstarted(record: Owners) -> Self {
         let me = MemberId::new(5);
         let poll_interval = Duration::from_secs(1);
         let config = Config {
@@ -38,7 +49,7 @@ impl Fixture {
             keeps_memory: true,
         };
         let machine = Ownership::new(config, Timestamp::ZERO, 1);
-        let mut fixture = Self {
+        Self {
             machine,
             record,
             has_witness: false,
@@ -47,9 +58,13 @@ impl Fixture {
             discards: 0,
             precautions: 0,
             is_refused: false,
-        };
-        fixture.tick(0);
-        fixture
+        }
+    }
+
+    fn run(&mut self, seconds: Range<u64>) {
+        for second in seconds {
+            self.tick(second);
+        }
     }
 
     /// Runs a tick and the poll that follows it.
@@ -174,5 +189,52 @@ fn stall_that_may_hide_a_takeover_waits_for_the_record() {
         member.tick(31);
         assert_eq!((member.precautions, member.discards), (0, usize::from(is_taken_over)));
         assert_eq!(member.machine.lease() == Timestamp::ZERO, is_taken_over);
+    }
+}
+
+#[test]
+fn silent_owners_in_the_first_record_are_no_evidence() {
+    let mut member = Fixture::unstarted(record_of(3, 7));
+    member.is_down = true;
+    member.tick(0);
+    member.is_down = false;
+    member.run(1..20);
+    assert!(member.record.is_joined(&topology(5)));
+    assert_eq!((member.precautions, member.discards, member.record.precaution_after), (2, 0, 7));
+}
+
+#[test]
+fn precaution_of_another_cluster_is_a_takeover() {
+    let mut member = Fixture::new(record_of(5, 7));
+    member.record = Owners { precaution_after: 7, ..record_of(3, 8) };
+    member.run(1..20);
+    assert_eq!((member.precautions, member.discards), (0, 2));
+}
+
+#[test]
+fn precaution_spares_only_a_member_that_has_missed_nothing() {
+    for (precaution_after, second, discards) in [(7, 1, 0), (6, 1, 1), (0, 1, 1), (7, 10, 1)] {
+        let mut member = Fixture::new(record_of(5, 7));
+        member.record = Owners { precaution_after, ..record_of(5, 8) };
+        member.tick(second);
+        assert_eq!((member.precautions, member.discards), (1 - discards, discards), "{precaution_after} at {second}");
+    }
+}
+
+#[test]
+fn only_the_conflict_of_a_serving_member_is_evidence() {
+    for has_served_in_doubt in [false, true] {
+        let mut replaced = Fixture::new(record_of(5, 7));
+        replaced.is_down = has_served_in_doubt;
+        replaced.tick(1);
+        replaced.is_down = false;
+        replaced.record = record_of(6, 8);
+        replaced.tick(10);
+
+        let mut owner = Fixture::new(record_of(5, 8));
+        owner.record = Owners { members: owner.record.members, ..replaced.record };
+        owner.run(1..20);
+        let discards = usize::from(has_served_in_doubt);
+        assert_eq!((owner.precautions, owner.discards), (1 - discards, discards));
     }
 }

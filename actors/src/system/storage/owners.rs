@@ -120,7 +120,7 @@ pub(super) async fn report_replacement(
         if owners.members.is_empty() || is_own {
             return Ok(());
         }
-        owners.conflicts = owners.conflicts.saturating_add(1);
+        owners.count_conflict(stalled_generation.is_some());
         match write(storage, version, &owners).await {
             Err(StorageError::StaleWriter) => {}
             written => return written,

@@ -120,7 +120,7 @@ impl OwnershipDriver {
         };
         let mut out = Outbox::new();
         self.machine.handle(environment, input, &mut out);
-        self.stalled_generation.send_replace(self.machine.stalled_generation(environment));
+        self.stalled_generation.send_replace(self.machine.stalled_generation());
 
         for effect in out.drain_effects() {
             self.perform(effect);

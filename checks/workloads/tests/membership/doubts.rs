@@ -1,6 +1,7 @@
 //! A member that only doubts its standing keeps its movable state and its unsaved changes.
 
 mod credentials;
+mod predecessors;
 mod rooms;
 
 use std::time::Duration;
@@ -105,26 +106,6 @@ fn member_replaced_in_a_stall_serves_no_older_state() {
         sleep(8 * SECOND).await;
         assert_eq!(visit_on(0).await.unwrap(), None);
     });
-}
-
-#[test]
-fn member_that_stalls_through_a_deploy_resets_no_room() {
-    for seed in seeds_or(3) {
-        run_once(World::builder(), seed, async |world| {
-            let client = world.start(3, kinds()).await;
-            sleep(2 * SECOND).await;
-            world.inject(Fault::new(Action::Stall, 0, 40 * SECOND));
-            for member in 1..3 {
-                sleep(10 * SECOND).await;
-                world.inject(Fault::new(Action::Restart, member, SECOND));
-            }
-            sleep(10 * SECOND).await;
-            assert_eq!(visit(&client).await, [1; GRAINS]);
-            world.await_recovery().await;
-            sleep(10 * SECOND).await;
-            assert_eq!(visit(&client).await, [2; GRAINS], "seed {seed}");
-        });
-    }
 }
 
 #[test]

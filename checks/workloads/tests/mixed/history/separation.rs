@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
+use gristmill::membership::MemberId;
 use gristmill::monitoring::{ClusterEvent, Operation};
 use gristmill_testkit::FaultKind;
 use gristmill_testkit::internal::{Action, Event, Fault, Host, ProcessId};
 
 use super::{History, begins_a_shutdown, started_member};
-use crate::recorder::Moment;
+use crate::recorder::{Moment, Observed};
 use crate::setup::Membership;
 
 /// No member is given up after a shorter silence.
@@ -53,12 +54,37 @@ impl History {
         let faults = || self.faults_during(period);
         let has_stalled = faults().any(|fault| fault.action == Action::Stall && hosts_of(&fault).contains(&host));
         has_stalled && faults().any(|fault| cuts_database(&fault))
+            || self.faults().any(|it| faults().any(|fault| fault == it.value) && self.outlasts_all_members(&it))
             || faults().any(|fault| self.may_be_evicted(Host::Member(fault.member), period))
+    }
+
+    /// Whether a fault of the database outlasts the ids of all members, which therefore stay recorded as its owners.
+    fn outlasts_all_members(&self, fault: &Observed<Fault>) -> bool {
+        let end = self.moment_at(fault.at.time + fault.duration + SETTLING_TIME);
+        let start = self.moment_at(self.start_of_outage(fault.at.time).saturating_sub(SETTLING_TIME));
+        let is_new = |process| self.member_of(process, start).is_none_or(|id| self.has_left(process, id, end));
+        cuts_database(fault) && self.processes_during(&(end..end)).filter(|it| it.host != Host::Client).all(is_new)
+    }
+
+    /// Faults of the database that overlap are one outage.
+    fn start_of_outage(&self, during: Duration) -> Duration {
+        let mut earlier = self.faults().filter(|it| cuts_database(it) && it.at.time < during);
+        let overlapping = earlier.find(|it| during <= it.at.time + it.duration + SETTLING_TIME);
+        overlapping.map_or(during, |fault| self.start_of_outage(fault.at.time))
+    }
+
+    fn has_left(&self, process: ProcessId, id: MemberId, by: Moment) -> bool {
+        self.member_of(process, by) != Some(id) || self.shutdown_of(process).is_some_and(|it| it.start < by)
     }
 
     /// Whether a member was unresponsive, so that others may have had to wait for it.
     pub(crate) fn has_silent_member(&self, period: &Range<Moment>) -> bool {
         self.faults_during(period).any(|fault| silences(&fault) || is_crash(&fault))
+    }
+
+    /// Whether a member has crashed or fallen silent within this period.
+    pub(crate) fn has_new_failure(&self, period: &Range<Moment>) -> bool {
+        self.faults().any(|fault| period.contains(&fault.at) && (silences(&fault) || is_crash(&fault)))
     }
 
     /// Whether half of the members have failed, or were joining or leaving during a failure.

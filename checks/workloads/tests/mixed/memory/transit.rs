@@ -19,6 +19,9 @@ pub(crate) const MAX_TRANSIT: Duration = Duration::from_secs(2);
 /// The part of its grace period of 8 s for which a process must have tried to pass a state on.
 const MIN_WAIT: Duration = Duration::from_millis(5_500);
 
+/// From the last answer of another host until the grains of a member that leaves have ended.
+const ANNOUNCEMENT: Duration = Duration::from_millis(250);
+
 /// What has happened to the process that held the state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TransitCause {
@@ -28,6 +31,8 @@ pub(super) enum TransitCause {
     NoSuccessor,
     /// It was shut down, and its grace period has ended during a fault.
     UnreachableSuccessor,
+    /// It was drained or withdrew, and the last other host has failed while the state was on its way there.
+    FailedSuccessor,
     /// Only for unsaved changes.
     OtherWriter,
 }
@@ -70,6 +75,12 @@ fn cause_on(history: &History, holder: ProcessId, period: &Range<Moment>) -> Opt
     }
     if history.is_rightly_evicted(holder, period) {
         return Some(TransitCause::Eviction);
+    }
+    // A moment later, the same failure would have hit the state on that host.
+    let handover = history.moment_at(period.start.time.saturating_sub(ANNOUNCEMENT))..period.end;
+    let stays = history.shutdown_of(holder).is_none_or(|shutdown| shutdown.start >= period.end);
+    if stays && history.has_new_failure(&handover) && lacks_a_host(history, period) {
+        return Some(TransitCause::FailedSuccessor);
     }
 
     let shutdown = history.shutdown_of(holder).filter(|shutdown| shutdown.start < period.end)?;

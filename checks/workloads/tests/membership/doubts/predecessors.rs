@@ -1,0 +1,85 @@
+//! Earlier members that are still named in the database are no other cluster.
+
+use gristmill::GrainClient as _;
+use gristmill_testkit::World;
+use gristmill_testkit::internal::{Action, Fault, Internals as _, run_once, seeds_or};
+use tokio::time::sleep;
+
+use super::builders;
+use super::rooms::{GRAINS, RoomClient, SECOND, kinds, visit};
+
+#[test]
+fn member_that_stalls_through_a_deploy_resets_no_room() {
+    for seed in seeds_or(3) {
+        run_once(World::builder(), seed, async |world| {
+            let client = world.start(3, kinds()).await;
+            sleep(2 * SECOND).await;
+            world.inject(Fault::new(Action::Stall, 0, 40 * SECOND));
+            for member in 1..3 {
+                sleep(10 * SECOND).await;
+                world.inject(Fault::new(Action::Restart, member, SECOND));
+            }
+            sleep(10 * SECOND).await;
+            assert_eq!(visit(&client).await, [1; GRAINS]);
+            world.await_recovery().await;
+            sleep(10 * SECOND).await;
+            assert_eq!(visit(&client).await, [2; GRAINS], "seed {seed}");
+        });
+    }
+}
+
+#[test]
+fn member_that_stalls_through_a_takeover_resets_no_room() {
+    for builder in builders() {
+        run_once(builder, 1, async |world| {
+            world.start(2, kinds()).await;
+            sleep(2 * SECOND).await;
+            world.inject(Fault::new(Action::Stall, 1, 60 * SECOND));
+            world.inject(Fault::new(Action::Crash, 0, SECOND));
+            sleep(50 * SECOND).await;
+            let visit_room = || world.spawn_on(0, async |it| RoomClient::new(&it, "0").visit().await.unwrap());
+            assert_eq!(visit_room().await.unwrap(), 1);
+            world.await_recovery().await;
+            sleep(10 * SECOND).await;
+            assert_eq!(visit_room().await.unwrap(), 2);
+        });
+    }
+}
+
+#[test]
+fn replacing_all_members_in_an_outage_resets_no_room() {
+    for action in [Action::Restart, Action::Crash] {
+        run_once(World::builder().without_witness(), 1, async |world| {
+            let client = world.start(3, kinds()).await;
+            world.inject(Fault::new(Action::Outage, 0, 70 * SECOND));
+            for member in 0..3 {
+                world.inject(Fault::new(action, member, SECOND));
+                sleep(20 * SECOND).await;
+            }
+            assert_eq!(visit(&client).await, [1; GRAINS]);
+            world.await_recovery().await;
+            sleep(10 * SECOND).await;
+            assert_eq!(visit(&client).await, [2; GRAINS], "{action:?}");
+        });
+    }
+}
+
+#[test]
+fn loss_of_the_three_oldest_members_resets_no_other_room() {
+    run_once(World::builder().without_witness(), 1, async |world| {
+        let client = world.start(7, kinds()).await;
+        let mut lost = Vec::new();
+        for member in 0..3 {
+            lost.push(world.spawn_on(member, async |context| context.id()).await.unwrap());
+        }
+        let is_lost = |it: usize| lost.contains(&client.owner((RoomClient::KIND, &*it.to_string())).unwrap().id);
+        let visits: Vec<_> = (0..GRAINS).map(|number| if is_lost(number) { 1 } else { 2 }).collect();
+        visit(&client).await;
+        world.inject(Fault::new(Action::Outage, 0, 20 * SECOND));
+        for member in 0..3 {
+            world.inject(Fault::new(Action::Crash, member, 60 * SECOND));
+        }
+        sleep(40 * SECOND).await;
+        assert_eq!(visit(&client).await, visits);
+    });
+}
