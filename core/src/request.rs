@@ -250,7 +250,8 @@ impl Request {
             // A stale cache entry does not indicate a fault in the cluster, so retry immediately.
             RetryStrategy::RefreshNow if !self.refreshed => Some(Duration::ZERO),
             RetryStrategy::BackOff | RetryStrategy::RefreshNow | RetryStrategy::Refresh => {
-                self.policy.wait(self.attempts - self.earlier_attempts, remaining, random)
+                let available = remaining.saturating_sub(self.time_for_last_attempt(&failure));
+                self.policy.wait(self.attempts - self.earlier_attempts, available, random)
             }
         };
         let Some(after) = wait.filter(|_| !failure.is_overload() || may_add_load()) else {
@@ -264,6 +265,16 @@ impl Request {
         self.refreshed |= refresh;
         self.attempts = self.attempts.saturating_add(1);
         Effect::Retry { after, refresh }
+    }
+
+    /// An attempt that begins just before the deadline would hide why a grain cannot be activated. A deletion acts on
+    /// that cause.
+    const fn time_for_last_attempt(&self, failure: &Failure) -> Duration {
+        if matches!(failure, Failure::Unresolved(Unresolved::Unavailable(_))) {
+            self.policy.min
+        } else {
+            Duration::ZERO
+        }
     }
 
     const fn deadline_passed(&self, sent: bool) -> Effect {

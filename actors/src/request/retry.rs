@@ -141,6 +141,12 @@ impl Attempts<'_> {
         let node = self.grain.cluster.current_node();
         let Retries { request, clock, topology, retried } = retries;
         let failure = match self.reclassify(error) {
+            // The timer of the last backoff may fire after the deadline.
+            AttemptError::Retryable(Failure::DeadlinePassed { sent: false })
+                if retried.as_deref() == Some(&NO_HOST) && node.owner(&self.grain.identity).is_none() =>
+            {
+                NO_HOST
+            }
             AttemptError::Retryable(failure) => failure,
             AttemptError::Final(error) => return Err(self.final_error(error, request)),
         };
@@ -163,10 +169,6 @@ impl Attempts<'_> {
             request.topology_changed();
         }
         match request.handle(clock.now(), failure.clone(), random(), may_add_load) {
-            Effect::GiveUp(expired @ Failure::DeadlinePassed { sent: false }) => {
-                let cause = retried.as_deref().filter(|cause| self.explains_expiry(node, cause));
-                Err(self.error(cause.cloned().unwrap_or(expired), request.attempts()))
-            }
             Effect::GiveUp(failure) => Err(self.error(failure, request.attempts())),
             Effect::Retry { after, refresh } => {
                 node.telemetry.metrics.retries.add_one();
@@ -176,16 +178,6 @@ impl Attempts<'_> {
                 }
                 Ok(after)
             }
-        }
-    }
-
-    /// Whether an earlier failure is the error of a call whose last attempt had no time left. Callers act on these two,
-    /// so they must not depend on the jitter of the last backoff.
-    fn explains_expiry(&self, node: &Node, earlier: &Failure) -> bool {
-        match earlier {
-            Failure::Unresolved(Unresolved::UnknownKind) => node.owner(&self.grain.identity).is_none(),
-            Failure::Unresolved(Unresolved::Unavailable(_)) => true,
-            _ => false,
         }
     }
 

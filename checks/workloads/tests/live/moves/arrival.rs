@@ -109,7 +109,7 @@ async fn deletion_does_not_depend_on_the_last_backoff() {
     let script = Script::default();
     script.set(Hooks::FailToStart(ErrorCode::Unavailable));
     let cluster = TestCluster::builder().members(1).timing(Timing::lan()).kind(script.kind()).start().await;
-    // The timer of the only backoff fires at the deadline.
+    // The timer of a backoff would fire at the deadline.
     let deadline = Timing::lan().retry.min + Duration::from_millis(1);
     let lobby = cluster.member(0).context().grain(("lobby", "main")).deadline(deadline);
     lobby.delete().await.unwrap();
