@@ -69,7 +69,7 @@ fn with_common_kinds(versioned: [Kind; 2], recorder: &Recorder, setup: Setup) ->
         Kind::with::<Session>(recorder.clone()).idle_after(IDLE_TIMEOUT),
         Kind::with::<Batcher>(recorder.clone()).local().idle_after(IDLE_TIMEOUT),
         Kind::actor("till", move || till.clone()).idle_after(IDLE_TIMEOUT),
-        room(recorder),
+        room(recorder).turn_timeout(room::TURN_TIMEOUT),
         lobby(recorder).idle_after(2 * IDLE_TIMEOUT),
     ];
     common.into_iter().chain(versioned).map(|kind| setup.configure(kind)).collect()

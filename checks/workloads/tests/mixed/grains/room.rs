@@ -1,13 +1,18 @@
 //! The movable struct grain. No hook starts its timers, so they tick after a move only if they have moved.
 
+use std::future::pending;
+use std::time::Duration;
+
 use gristmill::{CallError, Turn};
 
 use super::execution::{Refused, execute};
 use super::movable::{Memory, Timer};
 use super::relay::RelayClient;
 use crate::caller::{Mode, Sent};
-use crate::change::{Change, Effect, ExecutionId, Grain};
+use crate::change::{Change, Effect, ErrorKind, ExecutionId, Grain};
 use crate::recorder::Recorder;
+
+pub(super) const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The number of the tick that stops its timer.
 const TICKS: usize = 8;
@@ -41,6 +46,10 @@ impl Room {
         if let [Effect::StartTimer(period)] = execution.change.effects[..] {
             self.memory.timers.push(Timer { starter: execution.id, period, ticks: 0 });
             turn.start_timer(period, turn.me().tick(execution.id));
+        }
+        if execution.error == Some(ErrorKind::Panic) && execution.id.0.is_multiple_of(2) {
+            // The timeout must undo the turn, as the panic would.
+            pending::<()>().await;
         }
         execution.finish().await
     }
