@@ -21,18 +21,18 @@
 //! If that verification fails, the member discards and serves. With [`Config::keeps_memory`], it stays paused instead
 //! if the stall was as long as a challenge.
 //!
-//! # Evidence
-//! Memory that moves cannot be loaded again, so a discard [spares](DiscardScope) it unless another cluster may have
-//! *started turns* during the member's life. That takes one of these:
-//!
-//! - Another cluster has changed the generation that the member knew.
-//! - A member that was not paused has counted a conflict.
-//! - The member finds other owners or another generation after a stall that was as long as a challenge.
-//! - Both sides of a partition are allowed to run.
-//!
-//! Owners that do not answer are no evidence. They may have left during an outage, and could not update the record.
-//!
 //! The passing of time renews the lease, not the backend, so an outage of the backend pauses nothing.
+//!
+//! # Memory that moves
+//! It cannot be loaded again, so a discard [spares](DiscardScope) it if no other cluster has started turns:
+//!
+//! - Unknown owners that have the member's generation are its predecessors or successors. A member that starts during
+//!   an outage inherits the generation from its peers.
+//! - With the witness, the owners in the first record that a member reads are its predecessors.
+//! - A conflict is only a precaution if its member was evicted by its successors, or is still paused after a stall.
+//! - A generation without other conflicts ends [as a precaution](Owners::precaution_after).
+//!
+//! None of this holds after a stall as long as a challenge, or if both sides of a partition may run.
 //!
 //! This module is shared by the crates of Gristmill, and is not a stable API. The encoding of the record is stable.
 
@@ -41,6 +41,7 @@ mod decision;
 mod liveness;
 mod machine;
 mod record;
+mod standing;
 #[cfg(test)]
 mod tests;
 
@@ -48,3 +49,4 @@ pub use challenge::{CHALLENGE_POLLS, Challenge, ChallengeStatus};
 pub use liveness::{LivenessCheck, LivenessStep};
 pub use machine::{Config, DiscardScope, Effect, Environment, Event, Input, Ownership, Reading, STORAGE_TIMEOUT};
 pub use record::{MAX_OWNERS, Owner, Owners, Process, record};
+pub use standing::Standing;

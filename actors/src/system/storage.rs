@@ -9,6 +9,7 @@ mod actor;
 mod comparison;
 mod configuration;
 pub(crate) mod finder;
+mod generation;
 mod indexer;
 mod owners;
 mod ownership;

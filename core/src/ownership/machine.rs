@@ -10,6 +10,7 @@ use rand::{RngExt, SeedableRng};
 use super::challenge::{CHALLENGE_POLLS, Challenge};
 use super::decision::{Decision, Phase, Situation, decide};
 use super::record::{FIRST_GENERATION, MAX_OWNERS, Owners, Process};
+use super::standing::Standing;
 use crate::outbox::Outbox;
 use crate::time::Timestamp;
 use crate::topology::Topology;
@@ -135,8 +136,8 @@ enum Service {
 struct Stall {
     /// It was long enough for a challenge to succeed.
     may_hide_takeover: bool,
-    /// The generation that the member has owned until then. `None` if its last poll did not show that.
-    generation: Option<u64>,
+    /// The last poll before it had verified the ownership.
+    was_certain: bool,
 }
 
 /// A read of the record, and the write that follows from it.
@@ -173,6 +174,8 @@ pub struct Ownership {
     is_failing: bool,
     /// The generation that the activations belong to.
     generation: Option<u64>,
+    /// The last generation that the member's own cluster is known to have had.
+    own_generation: Option<u64>,
     /// The record has passed to another cluster. Taking it back needs a new generation, and at least this discard.
     displacement: Option<DiscardScope>,
     /// The last count of conflicts.
@@ -196,6 +199,7 @@ impl Ownership {
             idle_ticks: 0,
             is_failing: false,
             generation: None,
+            own_generation: None,
             displacement: None,
             conflicts: 0,
             conflicts_since: now,
@@ -251,11 +255,18 @@ impl Ownership {
         self.config.keeps_memory && self.is_failing && self.may_have_missed_takeover()
     }
 
-    /// The generation in which the member has stalled, if it has started no turn since. `None` if it was not certain
-    /// of the ownership at that time, because it may then have served beside another cluster.
+    /// What the member knows about its cluster's ownership.
     #[must_use]
-    pub const fn stalled_generation(&self) -> Option<u64> {
-        if let Service::Paused(stall) = self.service { stall.generation } else { None }
+    pub const fn standing(&self) -> Standing {
+        let has_only_stalled = matches!(self.service, Service::Paused(Stall { was_certain: true, .. }));
+        Standing { generation: self.own_generation, has_only_stalled, is_failing: self.is_failing }
+    }
+
+    /// Adopts the generation that a peer has published, unless this member has read the record.
+    pub const fn inherit(&mut self, generation: u64) {
+        if self.generation.is_none() {
+            self.own_generation = Some(generation);
+        }
     }
 
     const fn is_paused(&self) -> bool {
@@ -271,8 +282,8 @@ impl Ownership {
         let is_long = now.since(self.awake_until) >= self.config.poll_interval * (CHALLENGE_POLLS - LEASE_POLLS);
         match &mut self.service {
             Service::Serving => {
-                let generation = self.generation.filter(|_| self.phase == Phase::Owning && !self.is_failing);
-                self.service = Service::Paused(Stall { may_hide_takeover: is_long, generation });
+                let was_certain = self.phase == Phase::Owning && !self.is_failing && self.displacement.is_none();
+                self.service = Service::Paused(Stall { may_hide_takeover: is_long, was_certain });
             }
             Service::Paused(stall) => stall.may_hide_takeover |= is_long,
             Service::Starting | Service::Stopped => {}
@@ -327,14 +338,16 @@ impl Ownership {
 
     fn read(&mut self, environment: Environment<'_>, reading: Reading, mut poll: Poll, out: &mut OwnershipOut) {
         let Environment { now, topology, .. } = environment;
-        let is_joined = reading.owners.is_joined(topology) || reading.is_shared && self.is_starting();
+        // It must not answer the challenge of its own cluster.
+        let follows_peers = reading.is_shared && self.is_starting() && !reading.owners.is_challenged_from(topology);
+        let is_joined = reading.owners.is_joined(topology) || follows_peers;
         let may_be_evicted = environment.has_witness && environment.may_be_dead;
-        if may_be_evicted && !is_joined && reading.owners.continues(self.stalled_generation()) {
+        if may_be_evicted && !is_joined && self.standing().is_succeeded_by(&reading.owners) {
             // All members that it knew have left during its stall. It stays paused until the witness stops it.
             return;
         }
         self.is_failing = false;
-        let scope = self.observe(now, &reading, is_joined);
+        let scope = self.observe(environment, &reading, is_joined);
         self.discard(scope, &mut poll, out);
 
         let Reading { version, owners: mut stored, .. } = reading;
@@ -375,7 +388,7 @@ impl Ownership {
                 self.claim(version, stored, own, poll, out);
             }
             Decision::CountConflict => {
-                stored.count_conflict(self.stalled_generation().is_some());
+                self.standing().count_eviction(&mut stored);
                 self.poll = Some(Poll { write: None, ..poll });
                 out.effect(Effect::Write(version, stored));
             }
@@ -400,9 +413,9 @@ impl Ownership {
     /// Conflicts are counted per generation, so `own` gets none of the stored ones.
     fn start_generation(&mut self, own: &mut Owners, stored: &Owners) {
         own.generation = self.rng.random_range(FIRST_GENERATION + 1..=u64::MAX);
-        // The challenge of this cluster has counted one.
-        let own_conflicts = u64::from(matches!(self.phase, Phase::Challenging(_)));
-        if stored.serving_conflicts() <= own_conflicts {
+        // A challenge counts one in case the owners are alive, but they have not answered.
+        let unanswered = u64::from(matches!(self.phase, Phase::Challenging(_)));
+        if stored.serving_conflicts() <= unanswered {
             own.precaution_after = stored.generation;
         }
     }
@@ -420,11 +433,11 @@ impl Ownership {
     }
 
     /// Takes note of the record. Returns what to discard if it shows that another cluster may have used the backend.
-    fn observe(&mut self, now: Timestamp, reading: &Reading, is_joined: bool) -> Option<DiscardScope> {
+    fn observe(&mut self, environment: Environment<'_>, reading: &Reading, is_joined: bool) -> Option<DiscardScope> {
         let Owners { generation, conflicts, precaution_after, .. } = reading.owners;
         if self.conflicts != conflicts {
             self.conflicts = conflicts;
-            self.conflicts_since = now;
+            self.conflicts_since = environment.now;
         }
         if reading.version.is_none() && self.generation.is_none() {
             // No cluster has used the backend before.
@@ -439,9 +452,10 @@ impl Ownership {
         // Both sides of a partition have the same generation, so it proves nothing about the time of a stall.
         let is_unproven = generation == 0 || self.is_paused();
         let has_changed = known != Some(generation) || is_unproven && self.displacement.is_none();
-        // The owners in the first record that a member reads may be its predecessors.
-        let is_takeover = known.is_some_and(|known| known != generation || generation == 0);
-        let scope = has_changed.then(|| self.scope(is_takeover));
+        // The witness has stopped the previous owners before it admitted this member.
+        let follows_owners = known.is_none() && environment.has_witness && reading.owners.has_witness;
+        let is_own = follows_owners || self.standing().shares_generation(&reading.owners);
+        let scope = has_changed.then(|| self.scope(!is_own));
         self.displacement = self.displacement.max(scope);
         scope
     }
@@ -449,6 +463,7 @@ impl Ownership {
     /// Takes note of a record of the member's own cluster. Returns what to discard if its generation is new.
     fn enter_generation(&mut self, generation: u64, precaution_after: u64) -> Option<DiscardScope> {
         let displacement = self.displacement.take();
+        self.own_generation = Some(generation);
         let known = self.generation.replace(generation)?;
         let is_precaution = known != 0 && known == precaution_after && displacement != Some(DiscardScope::All);
         (generation > FIRST_GENERATION && generation != known).then(|| self.scope(!is_precaution))
@@ -473,7 +488,7 @@ impl Ownership {
         let mut challenge = Owners { challenged_by: self.config.me.to_string(), ..stored.clone() };
         // A paused member counts too, because the turns that were running during its stall may still write.
         if !self.is_starting() || self.outlives_refusal(topology) {
-            challenge.count_conflict(self.stalled_generation().is_some());
+            challenge.count_conflict(self.standing().has_only_stalled);
         }
         self.poll = Some(Poll {
             write: Some(Write::Challenge { poll_interval: stored.poll_interval(self.config.poll_interval) }),

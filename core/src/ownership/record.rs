@@ -51,9 +51,9 @@ pub struct Owners {
     /// The longest poll interval among the members that have written the record, which a challenger must allow for.
     #[prost(uint64, tag = "8")]
     pub poll_milliseconds: u64,
-    /// How many of the conflicts come from members that have started no turn since a stall.
+    /// How many of the conflicts come from members that cannot have started turns beside the owners.
     #[prost(uint64, tag = "9")]
-    pub paused_conflicts: u64,
+    pub precautionary_conflicts: u64,
     /// The previous generation, if the owners have ended it without evidence that another cluster was serving.
     /// Otherwise zero.
     #[prost(fixed64, tag = "10")]
@@ -97,30 +97,28 @@ impl Owners {
         self.count_in(topology) > 0
     }
 
-    /// Whether the owners continue a cluster that had the witness and this generation, even if all of them are new.
-    #[must_use]
-    pub fn continues(&self, generation: Option<u64>) -> bool {
-        self.has_witness && self.generation > FIRST_GENERATION && generation == Some(self.generation)
-    }
-
     /// Takes over the generation of the record that this one replaces. `topology` is that of the new owners.
     pub(super) fn continue_generation(&mut self, stored: &Self, topology: &Topology) {
         self.generation = stored.generation.max(FIRST_GENERATION);
         self.conflicts = stored.conflicts;
-        self.paused_conflicts = stored.paused_conflicts;
+        self.precautionary_conflicts = stored.precautionary_conflicts;
         // To the new owners, the precaution of another cluster was a takeover.
         self.precaution_after = if stored.is_joined(topology) { stored.precaution_after } else { 0 };
     }
 
     /// Counts a conflict of a member that is outside the cluster of the owners.
-    pub fn count_conflict(&mut self, is_paused: bool) {
+    pub(super) fn count_conflict(&mut self, is_precaution: bool) {
         self.conflicts = self.conflicts.saturating_add(1);
-        self.paused_conflicts = self.paused_conflicts.saturating_add(u64::from(is_paused));
+        self.precautionary_conflicts = self.precautionary_conflicts.saturating_add(u64::from(is_precaution));
     }
 
-    /// The conflicts of members that may have started turns. Version 0.1.4 makes all of them count when it writes.
+    /// The conflicts of members that may have served beside the owners. After a write by version 0.1.4, that is all.
     pub(super) const fn serving_conflicts(&self) -> u64 {
-        self.conflicts.saturating_sub(self.paused_conflicts)
+        self.conflicts.saturating_sub(self.precautionary_conflicts)
+    }
+
+    pub(super) fn is_challenged_from(&self, topology: &Topology) -> bool {
+        self.challenged_by.parse().is_ok_and(|id| topology.member(id).is_some())
     }
 
     /// How many of the owners the topology contains.
@@ -164,7 +162,7 @@ mod tests {
             has_witness: true,
             conflicts: 2,
             poll_milliseconds: 500,
-            paused_conflicts: 1,
+            precautionary_conflicts: 1,
             precaution_after: 7,
             ..released.clone()
         };

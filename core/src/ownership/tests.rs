@@ -193,14 +193,22 @@ fn stall_that_may_hide_a_takeover_waits_for_the_record() {
 }
 
 #[test]
-fn silent_owners_in_the_first_record_are_no_evidence() {
-    let mut member = Fixture::unstarted(record_of(3, 7));
-    member.is_down = true;
-    member.tick(0);
-    member.is_down = false;
-    member.run(1..20);
-    assert!(member.record.is_joined(&topology(5)));
-    assert_eq!((member.precautions, member.discards, member.record.precaution_after), (2, 0, 7));
+fn first_record_spares_memory_only_after_predecessors() {
+    let cases = [(false, Some(7), (2, 0)), (false, Some(6), (0, 2)), (false, None, (0, 2)), (true, None, (1, 0))];
+    for (has_witness, inherited, expected) in cases {
+        let mut member = Fixture::unstarted(Owners { has_witness, ..record_of(3, 7) });
+        member.has_witness = has_witness;
+        member.is_down = true;
+        member.tick(0);
+        if let Some(generation) = inherited {
+            member.machine.inherit(generation);
+        }
+        assert_eq!(member.machine.standing().generation_to_publish(), inherited);
+        member.is_down = false;
+        member.run(1..20);
+        assert!(member.record.is_joined(&topology(5)));
+        assert_eq!((member.precautions, member.discards), expected, "{inherited:?}");
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use gristmill_core::ownership::STORAGE_TIMEOUT;
+use gristmill_core::ownership::{STORAGE_TIMEOUT, Standing};
 use gristmill_messages::logging;
 use gristmill_transport::watch;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use super::access::watch_access;
 use super::comparison::compare_storages;
 use super::configuration;
+use super::generation::share_generation;
 use super::indexer::maintain_indexes;
 use super::owners;
 use super::ownership::{OwnershipDriver, StorageRefusal};
@@ -42,7 +43,7 @@ pub(crate) struct StorageState {
     storage: Store,
     tasks: Tasks,
     hosting_tasks: Tasks,
-    stalled_generation: watch::Receiver<Option<u64>>,
+    standing: watch::Receiver<Standing>,
 }
 
 #[async_trait]
@@ -58,13 +59,17 @@ impl Actor for StorageActor {
     ) -> Result<StorageState, ActorProcessingErr> {
         let mut tasks = Tasks::default();
         let (report, acquired) = oneshot::channel();
-        let stalls = watch::Sender::new(None);
-        let stalled_generation = stalls.subscribe();
+        let standings = watch::Sender::new(Standing::default());
+        let standing = standings.subscribe();
+        let generations = watch::Sender::new(None);
+        let inherited = generations.subscribe();
+        let sharing = share_generation(ClusterContext::new(Arc::clone(&node)), standings.subscribe(), generations);
+        tasks.spawn("storage generation gossip", sharing, &myself, StorageMessage::Panicked);
         {
             // The ownership detects stalls, so it must stall whenever its storage operations do.
             let control = node.control_store(&storage);
             let _runtime = control.runtime().map(Handle::enter);
-            let ownership = hold_ownership(Arc::clone(&node), control.clone(), stalls, report);
+            let ownership = hold_ownership(Arc::clone(&node), control.clone(), standings, inherited, report);
             tasks.spawn("storage ownership renewal", ownership, &myself, StorageMessage::Panicked);
         }
 
@@ -81,7 +86,7 @@ impl Actor for StorageActor {
             let access = watch_access(Arc::clone(&node), storage.clone());
             tasks.spawn("storage access check", access, &myself, StorageMessage::Panicked);
         }
-        Ok(StorageState { node, storage, tasks, hosting_tasks: Tasks::default(), stalled_generation })
+        Ok(StorageState { node, storage, tasks, hosting_tasks: Tasks::default(), standing })
     }
 
     async fn handle(
@@ -126,8 +131,8 @@ impl Actor for StorageActor {
         if state.node.config.witness && matches!(state.node.departure.fenced(), Some(FenceReason::DeclaredDead { .. }))
         {
             let storage = state.node.control_store(&state.storage);
-            let stalled_generation = *state.stalled_generation.borrow();
-            let report = owners::report_replacement(&state.node, &storage, stalled_generation);
+            let standing = *state.standing.borrow();
+            let report = owners::report_replacement(&state.node, &storage, standing);
             let reported = timeout(STORAGE_TIMEOUT, report).await;
             if !matches!(reported, Ok(Ok(()))) {
                 logging::warn!(?reported, "failed to check whether another cluster has replaced this member's");
@@ -141,10 +146,11 @@ impl Actor for StorageActor {
 async fn hold_ownership(
     node: Arc<Node>,
     storage: ControlStore,
-    stalls: watch::Sender<Option<u64>>,
+    standing: watch::Sender<Standing>,
+    inherited: watch::Receiver<Option<u64>>,
     report: oneshot::Sender<Result<(), StorageRefusal>>,
 ) {
-    let mut ownership = OwnershipDriver::new(Arc::clone(&node), storage, stalls);
+    let mut ownership = OwnershipDriver::new(Arc::clone(&node), storage, standing, inherited);
     if let Err(refusal) = ownership.acquire().await {
         let _ = report.send(Err(refusal));
         return;

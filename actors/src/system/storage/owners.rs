@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use gristmill_core::Address;
-use gristmill_core::ownership::{self, CHALLENGE_POLLS, LivenessCheck, LivenessStep, Owners, Process, Reading};
+use gristmill_core::ownership::{
+    self, CHALLENGE_POLLS, LivenessCheck, LivenessStep, Owners, Process, Reading, Standing,
+};
 use gristmill_messages::MemberId;
 use gristmill_storage::internal::version;
 use gristmill_storage::{Record, StorageError};
@@ -112,15 +114,15 @@ pub(super) async fn release(storage: &ControlStore, member: MemberId) -> Result<
 pub(super) async fn report_replacement(
     node: &Node,
     storage: &ControlStore,
-    stalled_generation: Option<u64>,
+    standing: Standing,
 ) -> Result<(), StorageError> {
     loop {
         let Reading { version, mut owners, .. } = read(storage).await?;
-        let is_own = owners.is_joined(node.view.load().topology()) || owners.continues(stalled_generation);
+        let is_own = owners.is_joined(node.view.load().topology()) || standing.is_succeeded_by(&owners);
         if owners.members.is_empty() || is_own {
             return Ok(());
         }
-        owners.count_conflict(stalled_generation.is_some());
+        standing.count_eviction(&mut owners);
         match write(storage, version, &owners).await {
             Err(StorageError::StaleWriter) => {}
             written => return written,

@@ -1,13 +1,14 @@
 //! Drives the [`Ownership`] of a member, which acquires and renews its cluster's ownership of the storage backend.
 
 use std::future::pending;
+use std::mem::replace;
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use gristmill_core::Outbox;
 use gristmill_core::membership::Downing;
-use gristmill_core::ownership::{Config, Effect, Environment, Event, Input, Ownership, STORAGE_TIMEOUT};
+use gristmill_core::ownership::{Config, Effect, Environment, Event, Input, Ownership, STORAGE_TIMEOUT, Standing};
 use gristmill_messages::logging;
 use gristmill_storage::StorageError;
 use gristmill_transport::watch;
@@ -43,12 +44,19 @@ pub(super) struct OwnershipDriver {
     /// Startup waits until this time for the backend ids of the members that it has joined. The comparison is then
     /// repeated in the background.
     compare_until: Instant,
-    /// Publishes [`Ownership::stalled_generation`].
-    stalled_generation: watch::Sender<Option<u64>>,
+    /// Publishes [`Ownership::standing`].
+    standing: watch::Sender<Standing>,
+    /// The generation that a peer has published.
+    inherited: watch::Receiver<Option<u64>>,
 }
 
 impl OwnershipDriver {
-    pub(super) fn new(node: Arc<Node>, storage: ControlStore, stalled_generation: watch::Sender<Option<u64>>) -> Self {
+    pub(super) fn new(
+        node: Arc<Node>,
+        storage: ControlStore,
+        standing: watch::Sender<Standing>,
+        inherited: watch::Receiver<Option<u64>>,
+    ) -> Self {
         let config = Config {
             cluster: node.config.name.clone(),
             me: node.me.id,
@@ -66,7 +74,8 @@ impl OwnershipDriver {
             next_tick: now,
             operation: pending().boxed(),
             compare_until: now + STORAGE_TIMEOUT,
-            stalled_generation,
+            standing,
+            inherited,
         }
     }
 
@@ -118,9 +127,13 @@ impl OwnershipDriver {
             is_isolated: node.isolated().is_some(),
             has_witness: node.witness.is_in_charge(),
         };
+        if let Some(generation) = *self.inherited.borrow() {
+            self.machine.inherit(generation);
+        }
         let mut out = Outbox::new();
         self.machine.handle(environment, input, &mut out);
-        self.stalled_generation.send_replace(self.machine.stalled_generation());
+        let standing = self.machine.standing();
+        self.standing.send_if_modified(|last| replace(last, standing) != standing);
 
         for effect in out.drain_effects() {
             self.perform(effect);

@@ -5,8 +5,11 @@ use gristmill_testkit::World;
 use gristmill_testkit::internal::{Action, Fault, Internals as _, run_once, seeds_or};
 use tokio::time::sleep;
 
-use super::builders;
 use super::rooms::{GRAINS, RoomClient, SECOND, kinds, visit};
+
+async fn visit_on(world: &World, member: usize) -> u32 {
+    world.spawn_on(member, async |context| RoomClient::new(&context, "0").visit().await.unwrap()).await.unwrap()
+}
 
 #[test]
 fn member_that_stalls_through_a_deploy_resets_no_room() {
@@ -29,21 +32,55 @@ fn member_that_stalls_through_a_deploy_resets_no_room() {
 }
 
 #[test]
+fn member_that_is_cut_off_in_a_deploy_resets_no_room() {
+    run_once(World::builder(), 1, async |world| {
+        let client = world.start(3, kinds()).await;
+        sleep(2 * SECOND).await;
+        world.inject(Fault::new(Action::Disconnect, 0, 55 * SECOND));
+        for member in 1..3 {
+            sleep(15 * SECOND).await;
+            world.inject(Fault::new(Action::Restart, member, SECOND));
+        }
+        sleep(15 * SECOND).await;
+        assert_eq!(visit(&client).await, [1; GRAINS]);
+        world.await_recovery().await;
+        sleep(10 * SECOND).await;
+        assert_eq!(visit(&client).await, [2; GRAINS]);
+    });
+}
+
+#[test]
 fn member_that_stalls_through_a_takeover_resets_no_room() {
-    for builder in builders() {
-        run_once(builder, 1, async |world| {
-            world.start(2, kinds()).await;
-            sleep(2 * SECOND).await;
-            world.inject(Fault::new(Action::Stall, 1, 60 * SECOND));
-            world.inject(Fault::new(Action::Crash, 0, SECOND));
-            sleep(50 * SECOND).await;
-            let visit_room = || world.spawn_on(0, async |it| RoomClient::new(&it, "0").visit().await.unwrap());
-            assert_eq!(visit_room().await.unwrap(), 1);
-            world.await_recovery().await;
-            sleep(10 * SECOND).await;
-            assert_eq!(visit_room().await.unwrap(), 2);
-        });
-    }
+    run_once(World::builder(), 1, async |world| {
+        world.start(2, kinds()).await;
+        sleep(2 * SECOND).await;
+        world.inject(Fault::new(Action::Stall, 1, 60 * SECOND));
+        world.inject(Fault::new(Action::Crash, 0, SECOND));
+        sleep(50 * SECOND).await;
+        assert_eq!(visit_on(world, 0).await, 1);
+        world.await_recovery().await;
+        sleep(10 * SECOND).await;
+        assert_eq!(visit_on(world, 0).await, 2);
+    });
+}
+
+#[test]
+fn cluster_that_has_served_unnoticed_is_no_predecessor() {
+    run_once(World::builder().without_witness(), 1, async |world| {
+        world.start(2, kinds()).await;
+        world.inject(Fault::new(Action::LoseDatabase, 0, 50 * SECOND));
+        for member in 0..2 {
+            world.inject(Fault::new(Action::Crash, member, SECOND));
+        }
+        world.inject(Fault::new(Action::Partition, 0, 200 * SECOND));
+        sleep(40 * SECOND).await;
+        for (member, visits) in [(0, 1), (1, 1), (1, 2), (1, 3)] {
+            assert_eq!(visit_on(world, member).await, visits);
+        }
+        world.inject(Fault::new(Action::Crash, 1, 200 * SECOND));
+        sleep(30 * SECOND).await;
+        assert_eq!(visit_on(world, 0).await, 1);
+    });
 }
 
 #[test]

@@ -10,7 +10,7 @@ use gristmill_testkit::FaultKind;
 use gristmill_testkit::internal::{Action, Event, Fault, Host, ProcessId};
 
 use super::{History, begins_a_shutdown, started_member};
-use crate::recorder::{Moment, Observed};
+use crate::recorder::Moment;
 use crate::setup::Membership;
 
 /// No member is given up after a shorter silence.
@@ -54,16 +54,22 @@ impl History {
         let faults = || self.faults_during(period);
         let has_stalled = faults().any(|fault| fault.action == Action::Stall && hosts_of(&fault).contains(&host));
         has_stalled && faults().any(|fault| cuts_database(&fault))
-            || self.faults().any(|it| faults().any(|fault| fault == it.value) && self.outlasts_all_members(&it))
+            || self.outages_of_all_members(period).next().is_some()
             || faults().any(|fault| self.may_be_evicted(Host::Member(fault.member), period))
     }
 
-    /// Whether a fault of the database outlasts the ids of all members, which therefore stay recorded as its owners.
-    fn outlasts_all_members(&self, fault: &Observed<Fault>) -> bool {
-        let end = self.moment_at(fault.at.time + fault.duration + SETTLING_TIME);
-        let start = self.moment_at(self.start_of_outage(fault.at.time).saturating_sub(SETTLING_TIME));
-        let is_new = |process| self.member_of(process, start).is_none_or(|id| self.has_left(process, id, end));
-        cuts_database(fault) && self.processes_during(&(end..end)).filter(|it| it.host != Host::Client).all(is_new)
+    /// The recent outages that have outlasted the ids of all members, which therefore stay recorded as the owners.
+    pub(crate) fn outages_of_all_members(
+        &self,
+        period: &Range<Moment>,
+    ) -> impl Iterator<Item = Range<Moment>> + use<'_> {
+        let recent: Vec<_> = self.faults_during(period).filter(cuts_database).collect();
+        self.faults().filter(move |fault| recent.contains(fault)).filter_map(|fault| {
+            let end = self.moment_at(fault.at.time + fault.duration + SETTLING_TIME);
+            let start = self.moment_at(self.start_of_outage(fault.at.time).saturating_sub(SETTLING_TIME));
+            let is_new = |process| self.member_of(process, start).is_none_or(|id| self.has_left(process, id, end));
+            self.processes_during(&(end..end)).filter(|it| it.host != Host::Client).all(is_new).then_some(start..end)
+        })
     }
 
     /// Faults of the database that overlap are one outage.

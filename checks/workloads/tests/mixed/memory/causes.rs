@@ -18,6 +18,7 @@ use crate::grains::IDLE_TIMEOUT;
 use crate::grains::movable::Opened;
 use crate::history::{Activation, History, begins_a_shutdown};
 use crate::recorder::Moment;
+use crate::setup::Membership;
 
 /// A node publishes an event shortly after it has stopped its grains.
 const EVENT_LAG: Duration = Duration::from_millis(100);
@@ -30,6 +31,8 @@ pub(super) enum Cause {
     Replaced,
     /// Only for a grain whose state does not move.
     Discard,
+    /// Without a witness, a cluster that has formed in an outage cannot know when the previous one has stopped serving.
+    Takeover,
     Deletion,
     /// Not for a movable grain.
     OtherWriter,
@@ -79,6 +82,7 @@ pub(super) fn cause(history: &History, activation: &Activation) -> Option<Cause>
         _ if activation.grain == Grain::Tracker => return end.cause_in_transit(),
         None | Some("aborted") if activation.grain == Grain::Room => return end.cause_in_transit(),
         Some("discarded" | "stopped") if !is_movable && end.is_discarded() => Cause::Discard,
+        Some("discarded") if end.follows_a_start_in_an_outage() => Cause::Takeover,
         None | Some("aborted") if end.may_time_out() => Cause::Timeout,
         _ => return None,
     };
@@ -135,6 +139,12 @@ impl End<'_> {
             matches!(event.value, Event::Cluster(ClusterEvent::ActivationsDiscarded { .. }))
                 && self.history.may_suspect_another_cluster(process.host, &(event.at..event.at))
         })
+    }
+
+    fn follows_a_start_in_an_outage(&self) -> bool {
+        let history = self.history;
+        let mut outages = history.outages_of_all_members(&(self.life.end..self.life.end));
+        history.setup.membership == Membership::Majority && outages.any(|it| transit::lacks_a_host(history, &it))
     }
 
     fn is_idle(&self) -> bool {
