@@ -118,7 +118,11 @@ impl LastHost<'_> {
         }
         if node.departure.state().awaits_successor() {
             logging::info!("this member is the last host of memory that moves, and waits for a successor");
-            await_hosts(node, &kinds).await;
+            tokio::select! {
+                biased;
+                () = await_hosts(node, &kinds) => {}
+                () = self.deactivate_late_grains() => {}
+            }
         } else if peers(node).iter().any(|peer| !node.wind_down.is_stopping_peer(peer.id)) {
             // A member in its warm-up announces its kinds once it is asked. It may have joined after the first survey.
             let announced = async {
@@ -127,6 +131,21 @@ impl LastHost<'_> {
             };
             drop(timeout(self.time_for_round().min(SURVEY_TIMEOUT), announced).await);
         }
+    }
+
+    /// A topic or a stopping peer can activate a grain after the last round. Its hook must not wait for the leave.
+    async fn deactivate_late_grains(&self) {
+        loop {
+            sleep(SUCCESSOR_POLL_INTERVAL).await;
+            if !self.orphaned_grains().is_empty() {
+                self.run_rounds().await;
+                self.node.wind_down.rounds().settle();
+            }
+        }
+    }
+
+    fn orphaned_grains(&self) -> Vec<ActivationId> {
+        self.node.activations.matching(|grain| self.node.wind_down.is_closed(&grain.identity().kind))
     }
 
     fn time_for_round(&self) -> Duration {
@@ -140,7 +159,7 @@ impl LastHost<'_> {
         loop {
             let is_complete = timeout(self.time_for_round(), self.run_round(&mut activations)).await.is_ok();
 
-            activations.extend(node.activations.matching(is_orphaned));
+            activations.extend(self.orphaned_grains());
             activations.sort_unstable();
             activations.dedup();
             let has_work_left = !is_complete || !activations.is_empty();

@@ -5,8 +5,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use gristmill::monitoring::OperatorError;
+use gristmill::pubsub::Topic;
 use gristmill::storage::MemoryStorage;
-use gristmill::{ClusterActor, ClusterConfig, ClusterConfigBuilder, GrainClient as _, Kind, MemoryNetwork, Shutdown};
+use gristmill::{
+    CallError, ClusterActor, ClusterConfig, ClusterConfigBuilder, GrainClient as _, Kind, MemoryNetwork, Shutdown, Turn,
+};
 use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -42,6 +45,30 @@ impl Meter {
     fn add(&mut self) -> u64 {
         self.count += 1;
         self.count
+    }
+}
+
+const NEWS: Topic<u64> = Topic::at_most_once("news");
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Reader {
+    messages: u64,
+}
+
+#[gristmill::grain]
+impl Reader {
+    fn listen(&mut self, turn: &Turn<Self>) {
+        turn.subscribe(&NEWS);
+    }
+
+    #[call(subscriber)]
+    fn read(&mut self, number: u64) {
+        self.messages += number;
+    }
+
+    #[call(on_deactivate)]
+    async fn close(&mut self, turn: &Turn<Self>) -> Result<(), CallError> {
+        MeterClient::new(turn, "hooks").add().await.map(drop)
     }
 }
 
@@ -238,5 +265,20 @@ fn parcel_does_not_start_on_a_host_of_another_cluster() {
         });
         assert!(time < 10 * SECOND, "the clusters have not merged");
         assert_eq!(add(&new.context, 0).await, 1);
+    });
+}
+
+#[test]
+fn grain_that_starts_during_the_wait_can_call_in_its_hook() {
+    on_each_site(async |site| {
+        let host = start(site.config("a").kind(Kind::of::<Reader>())).await;
+        assert_count(&host, 1).await;
+        ReaderClient::new(&host.context, "a").listen().await.unwrap();
+        sleep(SECOND).await;
+        let (_, published) = tokio::join!(replace(&host), after(3 * SECOND, NEWS.publish(&host.context, &1)));
+        published.unwrap();
+
+        let next = start(site.config("a")).await;
+        assert_eq!(MeterClient::new(&next.context, "hooks").add().await, Ok(3));
     });
 }
