@@ -74,7 +74,8 @@ impl WorldBuilder {
 
     /// Adds deploys that start extra members: a rolling restart or upgrade with a surge of one member, a scale-out by
     /// two members that leave again, and a new member that starts while all others shut down.
-    /// [`only_rolling_restarts`](Self::only_rolling_restarts) excludes only the last.
+    /// [`only_rolling_restarts`](Self::only_rolling_restarts) excludes the last, unless the
+    /// [`shutdown`](Self::shutdown) waits for a successor.
     pub fn surges(mut self) -> Self {
         self.0.deploys.extend([Action::Surge, Action::SurgeUpgrade, Action::ScaleOut, Action::ReplaceAll]);
         self

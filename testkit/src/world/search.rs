@@ -160,8 +160,10 @@ impl<'a> Search<'a> {
 
     fn allows(&self, action: Action, run: &Run) -> bool {
         let is_included = |kind| !self.settings.excluded.contains(&kind);
+        let waits_for_successor = self.settings.shutdown == self.settings.shutdown.wait_for_successor();
+        let keeps_memory = action.is_rolling() || action == Action::ReplaceAll && waits_for_successor;
         action.kind().is_none_or(is_included)
-            && (action.is_rolling() || !self.settings.has_only_rolling_restarts)
+            && (keeps_memory || !self.settings.has_only_rolling_restarts)
             && (action != Action::Disconnect || is_included(FaultKind::Outage))
             && (action != Action::StaggeredOutage || self.settings.has_long_faults)
             && (action != Action::LimitedDatabase || self.settings.has_limited_database)

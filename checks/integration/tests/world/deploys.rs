@@ -109,3 +109,15 @@ fn only_the_option_adds_members_to_a_seed() {
     assert!(!added.is_empty());
     assert_eq!(others, actions(World::builder()));
 }
+
+#[test]
+fn rolling_restarts_replace_all_only_with_a_wait() {
+    let shutdown = Shutdown::graceful(Duration::from_secs(8));
+    for (shutdown, replaces_all) in [(shutdown, false), (shutdown.wait_for_successor(), true)] {
+        let test = async |world: &World| drop(world.start(1, []).await);
+        let mut search = search(World::builder().only_rolling_restarts().surges().shutdown(shutdown), &test);
+        search.check_without_faults().unwrap();
+        let mut actions = (0..16).flat_map(|seed| search.run_seed(seed).plan.actions());
+        assert_eq!(actions.any(|action| action == Action::ReplaceAll), replaces_all);
+    }
+}
