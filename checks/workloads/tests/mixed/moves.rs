@@ -29,6 +29,7 @@ pub(crate) const FEATURE: Feature = Feature {
         "move: Lobby",
         "move: repeats on_activate",
         "move: outlasts failing starts",
+        "move: follows a turn timeout",
         "move: timer continues",
     ],
 };

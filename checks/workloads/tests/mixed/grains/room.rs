@@ -12,7 +12,7 @@ use crate::caller::{Mode, Sent};
 use crate::change::{Change, Effect, ErrorKind, ExecutionId, Grain};
 use crate::recorder::Recorder;
 
-pub(super) const TURN_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The number of the tick that stops its timer.
 const TICKS: usize = 8;
@@ -22,6 +22,9 @@ const TICKS: usize = 8;
 pub(crate) struct Room {
     memory: Memory,
 }
+
+/// A turn has begun to wait for its timeout.
+pub(crate) struct Hung;
 
 #[derive(Debug)]
 pub(crate) struct RoomTick {
@@ -49,6 +52,7 @@ impl Room {
         }
         if execution.error == Some(ErrorKind::Panic) && execution.id.0.is_multiple_of(2) {
             // The timeout must undo the turn, as the panic would.
+            recorder.record(Hung);
             pending::<()>().await;
         }
         execution.finish().await

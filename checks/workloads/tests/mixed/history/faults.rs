@@ -62,6 +62,6 @@ impl History {
     }
 }
 
-fn recovery_of(fault: &Observed<Fault>) -> Duration {
+pub(super) fn recovery_of(fault: &Observed<Fault>) -> Duration {
     fault.at.time + fault.duration + RECOVERY
 }

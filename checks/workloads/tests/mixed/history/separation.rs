@@ -9,8 +9,9 @@ use gristmill::monitoring::{ClusterEvent, Operation};
 use gristmill_testkit::FaultKind;
 use gristmill_testkit::internal::{Action, Event, Fault, Host, ProcessId};
 
+use super::faults::recovery_of;
 use super::{History, begins_a_shutdown, started_member};
-use crate::recorder::Moment;
+use crate::recorder::{Moment, Observed};
 use crate::setup::Membership;
 
 /// No member is given up after a shorter silence.
@@ -54,22 +55,32 @@ impl History {
         let faults = || self.faults_during(period);
         let has_stalled = faults().any(|fault| fault.action == Action::Stall && hosts_of(&fault).contains(&host));
         has_stalled && faults().any(|fault| cuts_database(&fault))
-            || self.outages_of_all_members(period).next().is_some()
+            || self.outages_of_all_members(period.end).next().is_some()
             || faults().any(|fault| self.may_be_evicted(Host::Member(fault.member), period))
     }
 
     /// The recent outages that have outlasted the ids of all members, which therefore stay recorded as the owners.
-    pub(crate) fn outages_of_all_members(
-        &self,
-        period: &Range<Moment>,
-    ) -> impl Iterator<Item = Range<Moment>> + use<'_> {
-        let recent: Vec<_> = self.faults_during(period).filter(cuts_database).collect();
-        self.faults().filter(move |fault| recent.contains(fault)).filter_map(|fault| {
+    pub(crate) fn outages_of_all_members(&self, at: Moment) -> impl Iterator<Item = Range<Moment>> {
+        let is_recent = move |fault: &Observed<Fault>| fault.at < at && at.time < recovery_of(fault);
+        self.faults().filter(move |fault| cuts_database(fault) && is_recent(fault)).filter_map(|fault| {
             let end = self.moment_at(fault.at.time + fault.duration + SETTLING_TIME);
             let start = self.moment_at(self.start_of_outage(fault.at.time).saturating_sub(SETTLING_TIME));
             let is_new = |process| self.member_of(process, start).is_none_or(|id| self.has_left(process, id, end));
-            self.processes_during(&(end..end)).filter(|it| it.host != Host::Client).all(is_new).then_some(start..end)
+            self.members_at(end).all(is_new).then_some(start..end)
         })
+    }
+
+    /// Whether a node has joined in this period while no other member was running, so that it has formed a cluster.
+    pub(crate) fn forms_a_cluster(&self, period: &Range<Moment>) -> bool {
+        let mut joins = self.events.iter().filter(|it| period.contains(&it.at) && started_member(it).is_some());
+        joins.any(|join| {
+            let mut others = self.members_at(join.at).filter(|other| Some(*other) != join.process);
+            self.has_faults(&(join.at..join.at)) && others.all(|other| self.member_of(other, join.at).is_none())
+        })
+    }
+
+    fn members_at(&self, at: Moment) -> impl Iterator<Item = ProcessId> + use<> {
+        Vec::from_iter(self.processes_during(&(at..at)).filter(|it| it.host != Host::Client)).into_iter()
     }
 
     /// Faults of the database that overlap are one outage.
@@ -88,9 +99,10 @@ impl History {
         self.faults_during(period).any(|fault| silences(&fault) || is_crash(&fault))
     }
 
-    /// Whether a member has crashed or fallen silent within this period.
-    pub(crate) fn has_new_failure(&self, period: &Range<Moment>) -> bool {
-        self.faults().any(|fault| period.contains(&fault.at) && (silences(&fault) || is_crash(&fault)))
+    /// Whether another host has crashed within this period, or has fallen silent for long enough to be evicted.
+    pub(crate) fn has_new_failure_beside(&self, host: Host, period: &Range<Moment>) -> bool {
+        let mut faults = self.faults().filter(|fault| period.contains(&fault.at) && hosts_of(fault) != [host; 2]);
+        faults.any(|fault| is_crash(&fault) || silences(&fault) && fault.duration >= MIN_SILENCE)
     }
 
     /// Whether half of the members have failed, or were joining or leaving during a failure.

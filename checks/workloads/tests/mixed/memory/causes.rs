@@ -143,8 +143,8 @@ impl End<'_> {
 
     fn follows_a_start_in_an_outage(&self) -> bool {
         let history = self.history;
-        let mut outages = history.outages_of_all_members(&(self.life.end..self.life.end));
-        history.setup.membership == Membership::Majority && outages.any(|it| transit::lacks_a_host(history, &it))
+        let mut outages = history.outages_of_all_members(self.life.end);
+        history.setup.membership == Membership::Majority && outages.any(|it| history.forms_a_cluster(&it))
     }
 
     fn is_idle(&self) -> bool {
@@ -240,7 +240,7 @@ impl End<'_> {
         is_draining == Some(true)
     }
 
-    /// No turn of the workload is slow, so that takes a failure. One of the database alone ends no activation.
+    /// No turn of these grains is slow, so that takes a failure. One of the database alone ends no activation.
     fn may_time_out(&self) -> bool {
         let mut kinds = self.history.faults_during(&self.life).map(|fault| fault.action.kind());
         let is_only_database = kinds.all(|kind| matches!(kind, Some(FaultKind::Outage | FaultKind::Commit)));

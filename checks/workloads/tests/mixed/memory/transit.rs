@@ -79,7 +79,7 @@ fn cause_on(history: &History, holder: ProcessId, period: &Range<Moment>) -> Opt
     // A moment later, the same failure would have hit the state on that host.
     let handover = history.moment_at(period.start.time.saturating_sub(ANNOUNCEMENT))..period.end;
     let stays = history.shutdown_of(holder).is_none_or(|shutdown| shutdown.start >= period.end);
-    if stays && history.has_new_failure(&handover) && lacks_a_host(history, period) {
+    if stays && history.has_new_failure_beside(holder.host, &handover) && lacks_a_host(history, period) {
         return Some(TransitCause::FailedSuccessor);
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::change::Grain;
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::grains::movable::{Closed, Opened, StartFailed};
-use crate::grains::room::RoomTick;
+use crate::grains::room::{Hung, RoomTick, TURN_TIMEOUT};
 use crate::history::{History, Succession};
 use crate::memory::{MAX_TRANSIT, lacks_a_host, lacks_a_host_that_joined};
 
@@ -76,6 +76,9 @@ fn moved_grain_resumes_without_a_caller(history: &History) -> Verdict {
         ensure!(is_prompt || is_recovering, "{:?} is late for a move at {ended:?}", new.opened);
 
         history.count(format!("move: {:?}", new.opened.grain));
+        if new.opened.grain == Grain::Room && history.observed::<Hung>().any(|hung| old.activation.contains(hung.at)) {
+            history.count("move: follows a turn timeout");
+        }
         if failure.is_some() {
             history.count("move: outlasts failing starts");
         } else if history.fails_to_activate(new.opened.grain, &transit) {
@@ -91,8 +94,10 @@ fn timers_move_with_their_state(history: &History) -> Verdict {
     }
     for Succession { new, .. } in moves(history) {
         let began = new.activation.began;
+        let hung_turns = history.observed::<Hung>().filter(|hung| new.activation.contains(hung.at));
+        let max_delay = hung_turns.fold(MAX_TICK_DELAY, |delay, _| delay + TURN_TIMEOUT);
         for timer in &new.opened.found.timers {
-            let period = began..history.moment_at(began.time + timer.period + MAX_TICK_DELAY);
+            let period = began..history.moment_at(began.time + timer.period + max_delay);
             if history.observed::<RoomTick>().any(|tick| tick.starter == timer.starter && period.contains(&tick.at)) {
                 history.count("move: timer continues");
                 continue;
