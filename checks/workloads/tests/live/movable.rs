@@ -206,8 +206,13 @@ fn grain_that_ends_itself_during_the_drain_does_not_move() {
 
 #[test]
 fn state_that_cannot_move_is_reported_before_its_move() {
-    for (step, cause) in [(Step::Pad(16 << 20), "bytes"), (Step::SetNan, "not finite"), (Step::BreakSerialize, "a bug")]
-    {
+    for (step, cause) in [
+        (Step::Pad(16 << 20), "bytes"),
+        (Step::SetNan, "not finite"),
+        (Step::SetInfinity, "not finite"),
+        (Step::AddTupleKey, "key"),
+        (Step::BreakSerialize, "a bug"),
+    ] {
         run_with(without_database, async |world| {
             let site = Site::start(world, plain).await;
             site.run([step.clone()]).await;

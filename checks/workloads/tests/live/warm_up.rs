@@ -11,7 +11,7 @@ use gristmill::{
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::harness::{MINUTE, SECOND};
+use crate::harness::{MINUTE, SECOND, run};
 
 const WARM_UP: Duration = Duration::from_secs(30);
 const ROOMS: usize = 60;
@@ -110,12 +110,14 @@ async fn rooms_lost_in_a_crash_loop(site: Site, warm_up: Duration) -> usize {
     lost_rooms(&context, 2).await
 }
 
-#[tokio::test(start_paused = true)]
-async fn crash_loop_loses_rooms_only_without_a_warm_up() {
-    for site in Site::both() {
-        assert_eq!(rooms_lost_in_a_crash_loop(site, WARM_UP).await, 0);
-    }
-    assert!(rooms_lost_in_a_crash_loop(Site::with_seeds(), Duration::ZERO).await > ROOMS / 2);
+#[test]
+fn crash_loop_loses_rooms_only_without_a_warm_up() {
+    run(async |_| {
+        for site in Site::both() {
+            assert_eq!(rooms_lost_in_a_crash_loop(site, WARM_UP).await, 0);
+        }
+        assert!(rooms_lost_in_a_crash_loop(Site::with_seeds(), Duration::ZERO).await > ROOMS / 2);
+    });
 }
 
 #[tokio::test(start_paused = true)]

@@ -136,7 +136,11 @@ fn the_hook_and_the_shutdown_end_before_the_kill() {
 #[test]
 fn a_rollout_notices_a_bad_pod_before_it_continues() {
     for manifest in MANIFESTS {
-        assert!(manifest.programs.iter().all(|program| program.contains(".warm_up(")));
+        for setting in [".warm_up(", ".wait_for_successor()"] {
+            assert!(manifest.programs.iter().all(|program| program.contains(setting)), "{setting}");
+        }
+        let warm_ups = [r#""WARM_UP_SECONDS", "10""#, ".warm_up(Duration::from_secs(10))"];
+        assert!(manifest.programs.iter().all(|program| warm_ups.iter().any(|warm_up| program.contains(warm_up))));
         let probe = &manifest.pod()["containers"][0]["readinessProbe"];
         let detection = probe["periodSeconds"].as_i64().unwrap() * probe["failureThreshold"].as_i64().unwrap_or(3);
         assert!(HANDOVER_SECONDS + detection < manifest.workload()["minReadySeconds"].as_i64().unwrap());

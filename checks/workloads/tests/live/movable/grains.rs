@@ -1,5 +1,6 @@
 //! A movable room in several forms. All have one kind, so that [`RoomClient`] can call each.
 
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::panic::resume_unwind;
 use std::sync::{Arc, Mutex};
@@ -49,6 +50,8 @@ pub(super) enum Step {
     Delete,
     Pad(usize),
     SetNan,
+    SetInfinity,
+    AddTupleKey,
     BreakSerialize,
     OnActivate(Vec<Self>),
     OnDeactivate(Vec<Self>),
@@ -87,6 +90,8 @@ macro_rules! room {
             count: u32,
             padding: String,
             ratio: Option<f64>,
+            #[serde(default)]
+            tiles: BTreeMap<(u8, u8), u8>,
             #[serde(serialize_with = "panic_if_set")]
             is_broken: bool,
             on_activate: Vec<Step>,
@@ -117,6 +122,8 @@ macro_rules! room {
                         Step::Stop => turn.stop(),
                         Step::Delete => turn.delete_grain(),
                         Step::Pad(bytes) => self.padding = "x".repeat(bytes),
+                        Step::SetInfinity => self.ratio = Some(f64::INFINITY),
+                        Step::AddTupleKey => _ = self.tiles.insert((1, 2), 3),
                         Step::SetNan => self.ratio = Some(f64::NAN),
                         Step::BreakSerialize => self.is_broken = true,
                         Step::OnActivate(steps) => self.on_activate = steps,

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::grains::Refused;
 use super::*;
+use crate::harness::run;
 
 const ROOMS: u32 = 60;
 
@@ -152,21 +153,23 @@ async fn member_becomes_ready_once_its_rooms_are_given_up() {
     assert_eq!(new.context.health(), Ok(()));
 }
 
-#[tokio::test(start_paused = true)]
-async fn rooms_of_the_bad_version_make_no_other_member_unready() {
-    let network = MemoryNetwork::default();
-    let old = Pod::start(&network, 0, plain(Events::default())).await;
-    let new = Pod::start(&network, 1, Kind::of::<Incompatible>()).await;
-    old.fill_rooms().await;
-    let created = Vec::from_iter((0..ROOMS).filter(|number| new.owns(*number)));
+#[test]
+fn rooms_of_the_bad_version_make_no_other_member_unready() {
+    run(async |_| {
+        let network = MemoryNetwork::default();
+        let old = Pod::start(&network, 0, plain(Events::default())).await;
+        let new = Pod::start(&network, 1, Kind::of::<Incompatible>()).await;
+        old.fill_rooms().await;
+        let created = Vec::from_iter((0..ROOMS).filter(|number| new.owns(*number)));
 
-    new.stop().await;
-    let added = Pod::start(&network, 2, plain(Events::default())).await;
-    for pod in [&old, &added] {
-        let number = created.iter().find(|number| pod.owns(**number)).unwrap();
-        pod.room(*number).count().await.unwrap_err();
-        assert_eq!(pod.context.health(), Ok(()));
-    }
+        new.stop().await;
+        let added = Pod::start(&network, 2, plain(Events::default())).await;
+        for pod in [&old, &added] {
+            let number = created.iter().find(|number| pod.owns(**number)).unwrap();
+            pod.room(*number).count().await.unwrap_err();
+            assert_eq!(pod.context.health(), Ok(()));
+        }
+    });
 }
 
 #[tokio::test(start_paused = true)]

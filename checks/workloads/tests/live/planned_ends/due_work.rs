@@ -105,7 +105,8 @@ async fn worst_delay(work: Work, deploy: Deploy, deploy_after: Duration) -> Dura
             [seed, start_host("b").await]
         }
     };
-    let deployed = Instant::now();
+    // A surge always has a host.
+    let deployed = if matches!(deploy, Deploy::Surge) { began } else { Instant::now() };
     sleep(SPACING * ALARMS + 2 * SECOND).await;
 
     let rung = bell.lock().unwrap();
