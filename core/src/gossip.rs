@@ -93,10 +93,6 @@ pub const TOPOLOGY: &str = "topology";
 /// The key under which each member publishes the identity of its storage backend.
 pub const STORAGE: &str = "gristmill:storage";
 
-/// The key under which a member that cannot read its storage backend publishes the generation of its ownership.
-#[doc(hidden)]
-pub const GENERATION: &str = "gristmill:generation";
-
 /// The key under which each member publishes the settings that must match across the cluster.
 pub const SETTINGS: &str = "gristmill:settings";
 

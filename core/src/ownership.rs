@@ -29,10 +29,11 @@
 //! - Unknown owners that have the member's generation are its predecessors or successors. A member that starts during
 //!   an outage inherits the generation from its peers.
 //! - With the witness, the owners in the first record that a member reads are its predecessors.
-//! - A conflict is only a precaution if its member was evicted by its successors, or is still paused after a stall.
-//! - A generation without other conflicts ends [as a precaution](Owners::precaution_after).
+//! - A conflict is only a precaution if its member has stopped serving before a takeover was possible, or if its
+//!   successors have evicted it by the witness.
+//! - A generation without other conflicts ends [as a precaution](Owners::spared_generation).
 //!
-//! None of this holds after a stall as long as a challenge, or if both sides of a partition may run.
+//! A member spares nothing if it has itself stalled for as long as a challenge, or if both sides of a partition may run.
 //!
 //! This module is shared by the crates of Gristmill, and is not a stable API. The encoding of the record is stable.
 

@@ -21,6 +21,10 @@ pub(crate) mod statistics {
     include!("../../generated/statistics.rs");
 }
 
+pub(crate) mod ownership {
+    include!("../../generated/ownership.rs");
+}
+
 pub(crate) mod witness {
     include!("../../generated/witness.rs");
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use gristmill_messages::{MemberId, StableHasher, number};
 use prost::{DecodeError, Message, Name};
 
-use super::{GENERATION, HEARTBEAT, SETTINGS, STORAGE, TOPOLOGY};
+use super::{HEARTBEAT, SETTINGS, STORAGE, TOPOLOGY};
 use crate::member::text;
 
 text! {
@@ -22,7 +22,7 @@ impl GossipKey {
     /// Whether the key is reserved for the cluster. Users may not write reserved keys.
     #[must_use]
     pub fn is_reserved(&self) -> bool {
-        matches!(self.as_str(), HEARTBEAT | TOPOLOGY | STORAGE | SETTINGS | GENERATION)
+        matches!(self.as_str(), HEARTBEAT | TOPOLOGY | STORAGE | SETTINGS)
     }
 }
 

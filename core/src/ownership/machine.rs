@@ -87,6 +87,8 @@ pub enum Input {
     Outdated,
     /// The read or write failed. A write may have taken effect.
     Failed,
+    /// The member's peers have reported this [generation](Standing::generation), if any.
+    Inherited(Option<u64>),
 }
 
 /// An action for the driver. A read or a write replaces the one in progress, whose result must not be reported.
@@ -105,7 +107,7 @@ pub enum Effect {
 pub enum DiscardScope {
     /// All but those whose memory can move, because the discard is only a precaution.
     Precaution,
-    /// All of them, because there is evidence of another cluster.
+    /// All of them, because another cluster may have served the same grains.
     All,
 }
 
@@ -128,16 +130,10 @@ enum Service {
     Starting,
     Serving,
     /// The member has stalled, and has not verified the ownership since.
-    Paused(Stall),
+    Paused {
+        may_have_missed_takeover: bool,
+    },
     Stopped,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Stall {
-    /// It was long enough for a challenge to succeed.
-    may_hide_takeover: bool,
-    /// The last poll before it had verified the ownership.
-    was_certain: bool,
 }
 
 /// A read of the record, and the write that follows from it.
@@ -152,8 +148,8 @@ struct Poll {
 
 #[derive(Debug)]
 enum Write {
-    Challenge { poll_interval: Duration },
-    Own { generation: u64, precaution_after: u64, former_name: Option<String> },
+    Challenge { author: String, poll_interval: Duration },
+    Own { generation: u64, spared_generation: u64, former_name: Option<String> },
 }
 
 /// Acquires the ownership for one member, answers challenges, and detects that another cluster has used the backend.
@@ -172,10 +168,9 @@ pub struct Ownership {
     awake_until: Timestamp,
     /// The last poll has failed, or is overdue.
     is_failing: bool,
-    /// The generation that the activations belong to.
-    generation: Option<u64>,
-    /// The last generation that the member's own cluster is known to have had.
-    own_generation: Option<u64>,
+    /// The generation of the last record, whoever has owned it. The activations belong to that one.
+    last_generation: Option<u64>,
+    standing: Standing,
     /// The record has passed to another cluster. Taking it back needs a new generation, and at least this discard.
     displacement: Option<DiscardScope>,
     /// The last count of conflicts.
@@ -198,8 +193,8 @@ impl Ownership {
             ticked_at: now,
             idle_ticks: 0,
             is_failing: false,
-            generation: None,
-            own_generation: None,
+            last_generation: None,
+            standing: Standing::default(),
             displacement: None,
             conflicts: 0,
             conflicts_since: now,
@@ -222,6 +217,10 @@ impl Ownership {
             (Input::Tick, poll) => {
                 self.poll = poll;
                 self.tick(environment, out);
+            }
+            (Input::Inherited(generation), poll) => {
+                self.poll = poll;
+                self.standing.generation = self.standing.generation.or(generation);
             }
             // The poll was abandoned.
             (_, None) | (Input::Postponed, _) => {}
@@ -258,35 +257,32 @@ impl Ownership {
     /// What the member knows about its cluster's ownership.
     #[must_use]
     pub const fn standing(&self) -> Standing {
-        let has_only_stalled = matches!(self.service, Service::Paused(Stall { was_certain: true, .. }));
-        Standing { generation: self.own_generation, has_only_stalled, is_failing: self.is_failing }
+        self.standing
     }
 
-    /// Adopts the generation that a peer has published, unless this member has read the record.
-    pub const fn inherit(&mut self, generation: u64) {
-        if self.generation.is_none() {
-            self.own_generation = Some(generation);
-        }
+    /// Whether the driver should ask the member's peers for their generation.
+    #[must_use]
+    pub const fn needs_generation(&self) -> bool {
+        self.is_failing && self.last_generation.is_none()
     }
 
     const fn is_paused(&self) -> bool {
-        matches!(self.service, Service::Paused(_))
+        matches!(self.service, Service::Paused { .. })
+    }
+
+    const fn has_only_stalled(&self) -> bool {
+        self.is_paused() && self.standing.has_served_only_as_owner
     }
 
     const fn may_have_missed_takeover(&self) -> bool {
-        matches!(self.service, Service::Paused(Stall { may_hide_takeover: true, .. }))
+        matches!(self.service, Service::Paused { may_have_missed_takeover: true })
     }
 
     /// Handles the stall that ends now.
     fn pause(&mut self, now: Timestamp) {
         let is_long = now.since(self.awake_until) >= self.config.poll_interval * (CHALLENGE_POLLS - LEASE_POLLS);
-        match &mut self.service {
-            Service::Serving => {
-                let was_certain = self.phase == Phase::Owning && !self.is_failing && self.displacement.is_none();
-                self.service = Service::Paused(Stall { may_hide_takeover: is_long, was_certain });
-            }
-            Service::Paused(stall) => stall.may_hide_takeover |= is_long,
-            Service::Starting | Service::Stopped => {}
+        if matches!(self.service, Service::Serving | Service::Paused { .. }) {
+            self.service = Service::Paused { may_have_missed_takeover: is_long || self.may_have_missed_takeover() };
         }
         // A challenge may have gone unanswered, and the poll in progress may be older than that.
         self.phase = Phase::Unknown;
@@ -302,6 +298,12 @@ impl Ownership {
         }
         self.ticked_at = now;
         self.idle_ticks += 1;
+
+        // The first tick of a doubt comes before any challenge could have succeeded.
+        let is_in_doubt = self.is_failing || self.phase != Phase::Owning || self.displacement.is_some();
+        if is_in_doubt && self.service == Service::Serving && !may_be_dead {
+            self.standing.has_served_only_as_owner = false;
+        }
 
         if let Some(poll) = &self.poll {
             self.is_failing |= now.since(poll.begun_at) >= self.config.poll_interval;
@@ -342,7 +344,7 @@ impl Ownership {
         let follows_peers = reading.is_shared && self.is_starting() && !reading.owners.is_challenged_from(topology);
         let is_joined = reading.owners.is_joined(topology) || follows_peers;
         let may_be_evicted = environment.has_witness && environment.may_be_dead;
-        if may_be_evicted && !is_joined && self.standing().is_succeeded_by(&reading.owners) {
+        if may_be_evicted && !is_joined && self.standing.is_succeeded_by(&reading.owners) {
             // All members that it knew have left during its stall. It stays paused until the witness stops it.
             return;
         }
@@ -377,7 +379,7 @@ impl Ownership {
                     if is_joined { stored.poll_interval(self.config.poll_interval) } else { self.config.poll_interval };
                 own.poll_milliseconds = wall_time::millis(polls);
                 if starts_generation {
-                    self.start_generation(&mut own, &stored);
+                    self.start_generation(&mut own, &stored, topology);
                 } else {
                     own.continue_generation(&stored, topology);
                 }
@@ -388,14 +390,12 @@ impl Ownership {
                 self.claim(version, stored, own, poll, out);
             }
             Decision::CountConflict => {
-                self.standing().count_eviction(&mut stored);
+                self.standing.count_eviction(&mut stored);
                 self.poll = Some(Poll { write: None, ..poll });
                 out.effect(Effect::Write(version, stored));
             }
             Decision::Challenge => self.challenge(topology, version, stored, poll, out),
-            Decision::ShareChallenge => {
-                self.await_answer(now, stored.challenged_by.clone(), stored.poll_interval(self.config.poll_interval))
-            }
+            Decision::ShareChallenge => self.share_challenge(environment, version, stored, poll, out),
             Decision::Yield => self.refused(topology, stored, out),
         }
     }
@@ -411,12 +411,14 @@ impl Ownership {
     }
 
     /// Conflicts are counted per generation, so `own` gets none of the stored ones.
-    fn start_generation(&mut self, own: &mut Owners, stored: &Owners) {
+    fn start_generation(&mut self, own: &mut Owners, stored: &Owners, topology: &Topology) {
         own.generation = self.rng.random_range(FIRST_GENERATION + 1..=u64::MAX);
-        // A challenge counts one in case the owners are alive, but they have not answered.
-        let unanswered = u64::from(matches!(self.phase, Phase::Challenging(_)));
-        if stored.serving_conflicts() <= unanswered {
-            own.precaution_after = stored.generation;
+        // The challenge of a serving member counts a conflict in case the owners are alive, but they have not answered.
+        let is_own_challenge = matches!(self.phase, Phase::Challenging(_)) && stored.is_challenged_from(topology);
+        let is_author = stored.challenged_by == self.config.me.to_string();
+        let has_counted = is_own_challenge && (!is_author || self.service == Service::Serving);
+        if stored.serving_conflicts() <= u64::from(has_counted) {
+            own.spared_generation = stored.generation;
         }
     }
 
@@ -427,53 +429,53 @@ impl Ownership {
             return;
         }
         let former_name = Some(stored.cluster).filter(|name| !name.is_empty() && *name != own.cluster);
-        let write = Write::Own { generation: own.generation, precaution_after: own.precaution_after, former_name };
+        let write = Write::Own { generation: own.generation, spared_generation: own.spared_generation, former_name };
         self.poll = Some(Poll { write: Some(write), ..poll });
         out.effect(Effect::Write(version, own));
     }
 
     /// Takes note of the record. Returns what to discard if it shows that another cluster may have used the backend.
     fn observe(&mut self, environment: Environment<'_>, reading: &Reading, is_joined: bool) -> Option<DiscardScope> {
-        let Owners { generation, conflicts, precaution_after, .. } = reading.owners;
+        let Owners { generation, conflicts, spared_generation, .. } = reading.owners;
         if self.conflicts != conflicts {
             self.conflicts = conflicts;
             self.conflicts_since = environment.now;
         }
-        if reading.version.is_none() && self.generation.is_none() {
+        if reading.version.is_none() && self.last_generation.is_none() {
             // No cluster has used the backend before.
             self.displacement = Some(DiscardScope::Precaution);
             return None;
         }
         if is_joined {
-            return self.enter_generation(generation, precaution_after);
+            return self.enter_generation(generation, spared_generation);
         }
 
-        let known = self.generation.replace(generation);
+        let known = self.last_generation.replace(generation);
         // Both sides of a partition have the same generation, so it proves nothing about the time of a stall.
         let is_unproven = generation == 0 || self.is_paused();
         let has_changed = known != Some(generation) || is_unproven && self.displacement.is_none();
         // The witness has stopped the previous owners before it admitted this member.
         let follows_owners = known.is_none() && environment.has_witness && reading.owners.has_witness;
-        let is_own = follows_owners || self.standing().shares_generation(&reading.owners);
-        let scope = has_changed.then(|| self.scope(!is_own));
+        let is_own = follows_owners || self.standing.shares_generation(&reading.owners);
+        let scope = has_changed.then(|| self.scope(is_own));
         self.displacement = self.displacement.max(scope);
         scope
     }
 
     /// Takes note of a record of the member's own cluster. Returns what to discard if its generation is new.
-    fn enter_generation(&mut self, generation: u64, precaution_after: u64) -> Option<DiscardScope> {
+    fn enter_generation(&mut self, generation: u64, spared_generation: u64) -> Option<DiscardScope> {
         let displacement = self.displacement.take();
-        self.own_generation = Some(generation);
-        let known = self.generation.replace(generation)?;
-        let is_precaution = known != 0 && known == precaution_after && displacement != Some(DiscardScope::All);
-        (generation > FIRST_GENERATION && generation != known).then(|| self.scope(!is_precaution))
+        self.standing.generation = Some(generation);
+        let known = self.last_generation.replace(generation)?;
+        let is_precaution = known != 0 && known == spared_generation && displacement != Some(DiscardScope::All);
+        (generation > FIRST_GENERATION && generation != known).then(|| self.scope(is_precaution))
     }
 
-    const fn scope(&self, has_evidence: bool) -> DiscardScope {
-        if has_evidence || self.may_have_missed_takeover() || self.config.allows_split_brain {
-            DiscardScope::All
-        } else {
+    const fn scope(&self, is_precaution: bool) -> DiscardScope {
+        if is_precaution && !self.may_have_missed_takeover() && !self.config.allows_split_brain {
             DiscardScope::Precaution
+        } else {
+            DiscardScope::All
         }
     }
 
@@ -488,14 +490,40 @@ impl Ownership {
         let mut challenge = Owners { challenged_by: self.config.me.to_string(), ..stored.clone() };
         // A paused member counts too, because the turns that were running during its stall may still write.
         if !self.is_starting() || self.outlives_refusal(topology) {
-            challenge.count_conflict(self.standing().has_only_stalled);
+            challenge.count_conflict(self.has_only_stalled());
         }
-        self.poll = Some(Poll {
-            write: Some(Write::Challenge { poll_interval: stored.poll_interval(self.config.poll_interval) }),
-            ..poll
-        });
-        out.effect(Effect::Write(version, challenge));
+        // Owners that have evicted this member have served beside it, even if they do not answer.
+        if self.phase == Phase::Owning && stored.omits(self.config.me) {
+            challenge.count_conflict(false);
+        }
+        self.write_challenge(version, challenge, poll, out);
         out.event(Event::Challenged(stored));
+    }
+
+    /// Waits for the answer to another member's challenge. Each cluster that serves counts a conflict for it.
+    fn share_challenge(
+        &mut self,
+        environment: Environment<'_>,
+        version: Option<u64>,
+        mut stored: Owners,
+        poll: Poll,
+        out: &mut OwnershipOut,
+    ) {
+        let is_counted = stored.is_challenged_from(environment.topology) && stored.serving_conflicts() > 0;
+        if is_counted || self.is_starting() || self.has_only_stalled() {
+            let poll_interval = stored.poll_interval(self.config.poll_interval);
+            self.await_answer(environment.now, stored.challenged_by, poll_interval);
+        } else {
+            stored.count_conflict(false);
+            self.write_challenge(version, stored, poll, out);
+        }
+    }
+
+    fn write_challenge(&mut self, version: Option<u64>, record: Owners, poll: Poll, out: &mut OwnershipOut) {
+        let poll_interval = record.poll_interval(self.config.poll_interval);
+        let write = Write::Challenge { author: record.challenged_by.clone(), poll_interval };
+        self.poll = Some(Poll { write: Some(write), ..poll });
+        out.effect(Effect::Write(version, record));
     }
 
     fn await_answer(&mut self, now: Timestamp, author: String, poll_interval: Duration) {
@@ -508,11 +536,9 @@ impl Ownership {
 
     fn written(&mut self, now: Timestamp, mut poll: Poll, out: &mut OwnershipOut) {
         match poll.write.take() {
-            Some(Write::Challenge { poll_interval }) => {
-                self.await_answer(now, self.config.me.to_string(), poll_interval)
-            }
-            Some(Write::Own { generation, precaution_after, former_name }) => {
-                let scope = self.enter_generation(generation, precaution_after);
+            Some(Write::Challenge { author, poll_interval }) => self.await_answer(now, author, poll_interval),
+            Some(Write::Own { generation, spared_generation, former_name }) => {
+                let scope = self.enter_generation(generation, spared_generation);
                 self.discard(scope, &mut poll, out);
                 if let Some(name) = former_name {
                     out.event(Event::Renamed(name));
@@ -542,6 +568,7 @@ impl Ownership {
 
     fn verified(&mut self, poll: &Poll) {
         self.phase = Phase::Owning;
+        self.standing.has_served_only_as_owner = true;
         self.stay_awake(poll.begun_at);
         self.service = Service::Serving;
     }

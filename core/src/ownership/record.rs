@@ -57,7 +57,7 @@ pub struct Owners {
     /// The previous generation, if the owners have ended it without evidence that another cluster was serving.
     /// Otherwise zero.
     #[prost(fixed64, tag = "10")]
-    pub precaution_after: u64,
+    pub spared_generation: u64,
 }
 
 /// A member in [`Owners`].
@@ -103,7 +103,7 @@ impl Owners {
         self.conflicts = stored.conflicts;
         self.precautionary_conflicts = stored.precautionary_conflicts;
         // To the new owners, the precaution of another cluster was a takeover.
-        self.precaution_after = if stored.is_joined(topology) { stored.precaution_after } else { 0 };
+        self.spared_generation = if stored.is_joined(topology) { stored.spared_generation } else { 0 };
     }
 
     /// Counts a conflict of a member that is outside the cluster of the owners.
@@ -115,6 +115,11 @@ impl Owners {
     /// The conflicts of members that may have served beside the owners. After a write by version 0.1.4, that is all.
     pub(super) const fn serving_conflicts(&self) -> u64 {
         self.conflicts.saturating_sub(self.precautionary_conflicts)
+    }
+
+    /// Whether the owners would have named this member, if they still counted it.
+    pub(super) fn omits(&self, member: MemberId) -> bool {
+        self.members.get(MAX_OWNERS - 1).is_none_or(|last| last.id.parse().is_ok_and(|id: MemberId| id > member))
     }
 
     pub(super) fn is_challenged_from(&self, topology: &Topology) -> bool {
@@ -163,7 +168,7 @@ mod tests {
             conflicts: 2,
             poll_milliseconds: 500,
             precautionary_conflicts: 1,
-            precaution_after: 7,
+            spared_generation: 7,
             ..released.clone()
         };
         let fields: [&[u8]; 11] = [

@@ -7,28 +7,31 @@ use super::record::{FIRST_GENERATION, Owners};
 pub struct Standing {
     /// The last generation that its cluster is known to have owned.
     pub(super) generation: Option<u64>,
-    /// It was certain of the ownership until a stall, and has started no turn since.
-    pub(super) has_only_stalled: bool,
-    pub(super) is_failing: bool,
+    /// It has started no turn so long after its last proof of the ownership that another cluster could have taken over.
+    pub(super) has_served_only_as_owner: bool,
 }
 
 impl Standing {
-    /// What new members should [inherit](super::Ownership::inherit), because they may be unable to read it.
+    /// What a new member [inherits](super::Input::Inherited).
     #[must_use]
-    pub fn generation_to_publish(self) -> Option<u64> {
-        self.generation.filter(|_| self.is_failing)
+    pub const fn generation(self) -> Option<u64> {
+        self.generation
     }
 
-    /// Whether these owners have only evicted the member in its stall, by the witness. That is no conflict.
+    /// Whether these owners have evicted the member in the ordinary way, by the witness. That is no conflict.
     #[must_use]
     pub fn is_succeeded_by(self, owners: &Owners) -> bool {
-        owners.has_witness && self.has_only_stalled && self.shares_generation(owners)
+        self.has_served_only_as_owner && self.shares_witness(owners)
     }
 
-    /// Counts the conflict of a member that may be evicted. If the owners are its successors, they have waited for the
-    /// end of its lease.
+    /// Counts the conflict of a member that may be evicted.
     pub fn count_eviction(self, owners: &mut Owners) {
-        owners.count_conflict(self.has_only_stalled || self.shares_generation(owners));
+        owners.count_conflict(self.has_served_only_as_owner || self.shares_witness(owners));
+    }
+
+    /// Such owners have waited for the end of the member's lease.
+    fn shares_witness(self, owners: &Owners) -> bool {
+        owners.has_witness && self.shares_generation(owners)
     }
 
     /// Such owners descend from the same cluster.

@@ -69,9 +69,13 @@ impl Fixture {
 
     /// Runs a tick and the poll that follows it.
     fn tick(&mut self, second: u64) {
+        self.handle(second, Input::Tick);
+    }
+
+    fn handle(&mut self, second: u64, input: Input) {
         let now = Timestamp::from_millis(second * 1000);
         let topology = &topology(5);
-        let mut next = Some(Input::Tick);
+        let mut next = Some(input);
         let mut out = Outbox::new();
         while let Some(input) = next.take() {
             let environment = Environment {
@@ -146,7 +150,7 @@ fn eviction_by_the_own_cluster_is_no_conflict() {
         let mut member = Fixture::new(Owners { generation: 7, ..Owners::of("shop", &topology(5)) });
         member.has_witness = has_witness;
         member.is_down = was_down;
-        member.tick(1);
+        member.run(1..3);
         member.is_down = false;
         member.may_be_dead = true;
         member.record = Owners { generation, has_witness, ..Owners::of("shop", &topology(6)) };
@@ -200,10 +204,9 @@ fn first_record_spares_memory_only_after_predecessors() {
         member.has_witness = has_witness;
         member.is_down = true;
         member.tick(0);
-        if let Some(generation) = inherited {
-            member.machine.inherit(generation);
-        }
-        assert_eq!(member.machine.standing().generation_to_publish(), inherited);
+        assert!(member.machine.needs_generation());
+        member.handle(0, Input::Inherited(inherited));
+        assert_eq!(member.machine.standing().generation(), inherited);
         member.is_down = false;
         member.run(1..20);
         assert!(member.record.is_joined(&topology(5)));
@@ -214,18 +217,18 @@ fn first_record_spares_memory_only_after_predecessors() {
 #[test]
 fn precaution_of_another_cluster_is_a_takeover() {
     let mut member = Fixture::new(record_of(5, 7));
-    member.record = Owners { precaution_after: 7, ..record_of(3, 8) };
+    member.record = Owners { spared_generation: 7, ..record_of(3, 8) };
     member.run(1..20);
     assert_eq!((member.precautions, member.discards), (0, 2));
 }
 
 #[test]
 fn precaution_spares_only_a_member_that_has_missed_nothing() {
-    for (precaution_after, second, discards) in [(7, 1, 0), (6, 1, 1), (0, 1, 1), (7, 10, 1)] {
+    for (spared_generation, second, discards) in [(7, 1, 0), (6, 1, 1), (0, 1, 1), (7, 10, 1)] {
         let mut member = Fixture::new(record_of(5, 7));
-        member.record = Owners { precaution_after, ..record_of(5, 8) };
+        member.record = Owners { spared_generation, ..record_of(5, 8) };
         member.tick(second);
-        assert_eq!((member.precautions, member.discards), (1 - discards, discards), "{precaution_after} at {second}");
+        assert_eq!((member.precautions, member.discards), (1 - discards, discards), "{spared_generation} at {second}");
     }
 }
 
@@ -234,7 +237,7 @@ fn only_the_conflict_of_a_serving_member_is_evidence() {
     for has_served_in_doubt in [false, true] {
         let mut replaced = Fixture::new(record_of(5, 7));
         replaced.is_down = has_served_in_doubt;
-        replaced.tick(1);
+        replaced.run(1..3);
         replaced.is_down = false;
         replaced.record = record_of(6, 8);
         replaced.tick(10);
@@ -245,4 +248,36 @@ fn only_the_conflict_of_a_serving_member_is_evidence() {
         let discards = usize::from(has_served_in_doubt);
         assert_eq!((owner.precautions, owner.discards), (1 - discards, discards));
     }
+}
+
+#[test]
+fn takeover_does_not_hide_an_earlier_conflict() {
+    for (conflicts, spared_generation) in [(0, 7), (1, 0)] {
+        let mut member = Fixture::new(Owners { conflicts, ..record_of(3, 7) });
+        member.run(1..6);
+        assert!(member.record.is_joined(&topology(5)));
+        assert_eq!(member.record.spared_generation, spared_generation);
+    }
+}
+
+#[test]
+fn shared_challenge_shows_a_second_serving_cluster() {
+    let challenged_by = MemberId::new(6).to_string();
+    let mut member = Fixture::unstarted(Owners { challenged_by, conflicts: 1, ..record_of(3, 7) });
+    member.is_down = true;
+    member.tick(0);
+    member.handle(0, Input::Inherited(Some(7)));
+    member.is_down = false;
+    member.tick(1);
+    assert_eq!(member.record.conflicts, 2);
+    member.run(2..20);
+    assert_eq!(member.discards, 1);
+}
+
+#[test]
+fn silent_owners_that_have_evicted_the_member_are_evidence() {
+    let mut member = Fixture::new(record_of(5, 7));
+    member.record = record_of(3, 7);
+    member.run(1..20);
+    assert_eq!((member.precautions, member.discards), (0, 1));
 }

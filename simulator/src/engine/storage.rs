@@ -2,6 +2,8 @@
 //!
 //! An activation loads its state at its first turn. Most turns only read it, because a write would reveal that it is
 //! stale. The turn that is running when an activation is told to stop may still write.
+//!
+//! In every sixth seed, the grains stand for memory that moves. A precaution then spares them, and the same rules apply.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +11,7 @@ use std::time::Duration;
 
 use gristmill_core::Outbox;
 use gristmill_core::membership::{Downing, Phase};
-use gristmill_core::ownership::{Config, Effect, Environment, Event, Input, Ownership};
+use gristmill_core::ownership::{Config, DiscardScope, Effect, Environment, Event, Input, Ownership};
 use gristmill_core::placement::{DeactivationReason, activations};
 use gristmill_messages::{ActivationId, ClusterIdentity};
 use rand::rngs::Xoshiro256PlusPlus;
@@ -106,9 +108,13 @@ impl Simulation {
         let Some(state) = process.ownership_state.as_ref().filter(|state| !state.is_released) else { return };
         match step {
             StorageStep::Tick => {
+                let needs_generation = state.machine.needs_generation();
                 let next = self.now + process.clock.real(self.poll_interval());
                 self.push(next, SimulationEvent::Storage { process: id, step: StorageStep::Tick });
                 self.feed_ownership(id, Input::Tick);
+                if needs_generation {
+                    self.feed_ownership(id, Input::Inherited(self.generation_of_peers(id)));
+                }
             }
             StorageStep::Done(operation, input) if operation == state.operation => self.feed_ownership(id, input),
             StorageStep::Done(..) => {}
@@ -136,7 +142,7 @@ impl Simulation {
                         if storage.replace_record(version, owners) { Input::Written } else { Input::Outdated }
                     });
                 }
-                // The simulated grains are stored.
+                Effect::Discard(DiscardScope::Precaution) if self.has_movable_grains() => {}
                 Effect::Discard(_) => self.discard(id, None),
             }
         }
@@ -146,6 +152,17 @@ impl Simulation {
             self.kill(host);
             self.push(self.now + self.config.membership.probe_interval * 5, SimulationEvent::Start(host));
         }
+    }
+
+    /// What a running member of the topology reports. It arrives at once, even across a partition.
+    fn generation_of_peers(&self, id: ProcessId) -> Option<u64> {
+        let topology = self.processes[id.0].placement_state.as_ref()?.rendezvous.topology();
+        let mut peers = self.running_processes().filter(|(_, peer)| topology.member(peer.id).is_some());
+        peers.find_map(|(_, peer)| peer.ownership_state.as_ref()?.machine.standing().generation())
+    }
+
+    const fn has_movable_grains(&self) -> bool {
+        self.config.seed % 6 == 5
     }
 
     /// Applies an operation immediately, and delivers its result after a delay.
@@ -228,6 +245,10 @@ impl Simulation {
 
     /// Ends the last turn of an activation.
     pub(super) fn finish_turn(&mut self, id: ProcessId, activation: ActivationId) {
+        // Such a turn changes only the memory that ends with it.
+        if self.has_movable_grains() {
+            return;
+        }
         let reaches_storage = self.reaches_storage(id);
         let Some(Backend { storage, rng, states, .. }) = &mut self.backend else { return };
         if let Some(GrainState { identity, loaded: Some(LoadedState { version, .. }) }) =

@@ -1,12 +1,15 @@
 //! The results of a node's checks of its storage backend, of the settings of its peers, and of moved states.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use gristmill_core::ownership::Standing;
 use gristmill_core::placement::moves::FailedArrivals;
 use gristmill_messages::MemberId;
+
+use crate::runtime::sync::lock;
 
 /// The members whose settings differ from this node's, with the differences.
 type OtherSettings = BTreeMap<MemberId, String>;
@@ -14,6 +17,7 @@ type OtherSettings = BTreeMap<MemberId, String>;
 #[derive(Default)]
 pub(crate) struct Checks {
     may_activate: AtomicBool,
+    standing: Mutex<Standing>,
     has_checked_indexes: AtomicBool,
     storage_warnings: ArcSwap<Vec<String>>,
     other_settings: ArcSwap<OtherSettings>,
@@ -32,6 +36,15 @@ impl Checks {
 
     pub(crate) fn confirm_ownership(&self) {
         self.may_activate.store(true, Ordering::Release);
+    }
+
+    /// What this member knows about the ownership of the storage backend.
+    pub(crate) fn standing(&self) -> Standing {
+        *lock(&self.standing)
+    }
+
+    pub(crate) fn set_standing(&self, standing: Standing) {
+        *lock(&self.standing) = standing;
     }
 
     /// Whether this node has marked the indexes that it lacks as outdated. It must do so before loading any state.

@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use crate::call::reserved::{WITNESS_KIND, is_marker};
+use crate::call::schema::ownership::{GenerationRequest, GenerationResponse};
 use crate::node::peers::ContactError;
 use crate::node::{Block, MemberInfo, MemberListMessage, Node, NotJoined, PeerRequest, refuse_unknown};
 use crate::runtime::environment::random;
@@ -151,6 +152,8 @@ impl MemberListState {
             refuse_unknown(&self.node, request);
         } else if request.is::<wire::StorageAccessRequest>() {
             self.answer_storage_access(request);
+        } else if request.is::<GenerationRequest>() {
+            request.answer(&GenerationResponse { generation: self.node.checks.standing().generation() });
         } else if request.is::<ProxyOffer>() {
             self.answer_offer(request);
         } else if request.is::<RosterRequest>() {

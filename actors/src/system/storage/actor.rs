@@ -1,8 +1,7 @@
 use std::sync::Arc;
 
-use gristmill_core::ownership::{STORAGE_TIMEOUT, Standing};
+use gristmill_core::ownership::STORAGE_TIMEOUT;
 use gristmill_messages::logging;
-use gristmill_transport::watch;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -11,7 +10,6 @@ use tokio::time::timeout;
 use super::access::watch_access;
 use super::comparison::compare_storages;
 use super::configuration;
-use super::generation::share_generation;
 use super::indexer::maintain_indexes;
 use super::owners;
 use super::ownership::{OwnershipDriver, StorageRefusal};
@@ -43,7 +41,6 @@ pub(crate) struct StorageState {
     storage: Store,
     tasks: Tasks,
     hosting_tasks: Tasks,
-    standing: watch::Receiver<Standing>,
 }
 
 #[async_trait]
@@ -59,17 +56,11 @@ impl Actor for StorageActor {
     ) -> Result<StorageState, ActorProcessingErr> {
         let mut tasks = Tasks::default();
         let (report, acquired) = oneshot::channel();
-        let standings = watch::Sender::new(Standing::default());
-        let standing = standings.subscribe();
-        let generations = watch::Sender::new(None);
-        let inherited = generations.subscribe();
-        let sharing = share_generation(ClusterContext::new(Arc::clone(&node)), standings.subscribe(), generations);
-        tasks.spawn("storage generation gossip", sharing, &myself, StorageMessage::Panicked);
         {
             // The ownership detects stalls, so it must stall whenever its storage operations do.
             let control = node.control_store(&storage);
             let _runtime = control.runtime().map(Handle::enter);
-            let ownership = hold_ownership(Arc::clone(&node), control.clone(), standings, inherited, report);
+            let ownership = hold_ownership(Arc::clone(&node), control.clone(), report);
             tasks.spawn("storage ownership renewal", ownership, &myself, StorageMessage::Panicked);
         }
 
@@ -86,7 +77,7 @@ impl Actor for StorageActor {
             let access = watch_access(Arc::clone(&node), storage.clone());
             tasks.spawn("storage access check", access, &myself, StorageMessage::Panicked);
         }
-        Ok(StorageState { node, storage, tasks, hosting_tasks: Tasks::default(), standing })
+        Ok(StorageState { node, storage, tasks, hosting_tasks: Tasks::default() })
     }
 
     async fn handle(
@@ -131,8 +122,7 @@ impl Actor for StorageActor {
         if state.node.config.witness && matches!(state.node.departure.fenced(), Some(FenceReason::DeclaredDead { .. }))
         {
             let storage = state.node.control_store(&state.storage);
-            let standing = *state.standing.borrow();
-            let report = owners::report_replacement(&state.node, &storage, standing);
+            let report = owners::report_replacement(&state.node, &storage);
             let reported = timeout(STORAGE_TIMEOUT, report).await;
             if !matches!(reported, Ok(Ok(()))) {
                 logging::warn!(?reported, "failed to check whether another cluster has replaced this member's");
@@ -143,14 +133,8 @@ impl Actor for StorageActor {
 }
 
 /// Acquires the ownership and reports the result. Stops the node if another cluster later turns out to own the backend.
-async fn hold_ownership(
-    node: Arc<Node>,
-    storage: ControlStore,
-    standing: watch::Sender<Standing>,
-    inherited: watch::Receiver<Option<u64>>,
-    report: oneshot::Sender<Result<(), StorageRefusal>>,
-) {
-    let mut ownership = OwnershipDriver::new(Arc::clone(&node), storage, standing, inherited);
+async fn hold_ownership(node: Arc<Node>, storage: ControlStore, report: oneshot::Sender<Result<(), StorageRefusal>>) {
+    let mut ownership = OwnershipDriver::new(Arc::clone(&node), storage);
     if let Err(refusal) = ownership.acquire().await {
         let _ = report.send(Err(refusal));
         return;

@@ -1,37 +1,32 @@
-//! Passes the generation of the storage ownership to members that start during an outage.
+//! A member that starts during an outage asks its peers for the generation of the storage ownership.
 //!
-//! Without it, they would take their predecessors in the record for another cluster.
+//! Without it, the member would later take its predecessors in the record for another cluster.
 
-use gristmill_core::gossip::{GENERATION, GossipValue};
-use gristmill_core::ownership::Standing;
-use gristmill_transport::watch;
+use std::future::ready;
+use std::sync::Arc;
 
-use crate::node::context::ClusterContext;
-use crate::system::gossip::GossipUpdate;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use gristmill_core::Member;
+use gristmill_core::ownership::STORAGE_TIMEOUT;
+use gristmill_core::topology::Topology;
+use gristmill_messages::remote::SystemActor;
+use gristmill_transport::Lane;
 
-/// Runs until the member stops gossiping.
-pub(super) async fn share_generation(
-    cluster: ClusterContext,
-    mut standing: watch::Receiver<Standing>,
-    inherited: watch::Sender<Option<u64>>,
-) {
-    let gossip = cluster.gossip();
-    let Ok(mut generations) = gossip.subscribe::<u64>(GENERATION).await else { return };
-    let mut published = None;
-    loop {
-        tokio::select! {
-            biased;
-            Ok(()) = standing.changed() => {}
-            update = generations.next() => match update {
-                Some(GossipUpdate::Set { value, .. }) => inherited.send_replace(Some(value)),
-                Some(_) => {}
-                None => return,
-            },
-        }
-        let generation = standing.borrow().generation_to_publish();
-        // If this fails, a successor only discards more than it has to.
-        if generation != published && gossip.write(GENERATION, generation.as_ref().map(GossipValue::of)).await.is_ok() {
-            published = generation;
-        }
-    }
+use crate::call::schema::ownership::{GenerationRequest, GenerationResponse};
+use crate::node::Node;
+use crate::runtime::timer::deadline_in;
+
+/// The first generation that a member of the topology reports.
+pub(super) async fn ask_for_generation(node: Arc<Node>, topology: Arc<Topology>) -> Option<u64> {
+    let peers = topology.members().iter().chain(topology.leaving()).filter(|peer| peer.id != node.me.id);
+    let answers: FuturesUnordered<_> = peers.map(|peer| ask(&node, peer)).collect();
+    answers.filter_map(ready).next().await
+}
+
+async fn ask(node: &Node, peer: &Member) -> Option<u64> {
+    let deadline = deadline_in(STORAGE_TIMEOUT);
+    let asked = node.peers.ask(peer, Lane::Control, SystemActor::MemberList, &GenerationRequest {}, deadline);
+    let response: GenerationResponse = asked.await.ok()?;
+    response.generation
 }

@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use gristmill_core::Address;
-use gristmill_core::ownership::{
-    self, CHALLENGE_POLLS, LivenessCheck, LivenessStep, Owners, Process, Reading, Standing,
-};
+use gristmill_core::ownership::{self, CHALLENGE_POLLS, LivenessCheck, LivenessStep, Owners, Process, Reading};
 use gristmill_messages::MemberId;
 use gristmill_storage::internal::version;
 use gristmill_storage::{Record, StorageError};
@@ -111,11 +109,8 @@ pub(super) async fn release(storage: &ControlStore, member: MemberId) -> Result<
 }
 
 /// Counts a conflict if another cluster has replaced that of this evicted member, which may have saved state since.
-pub(super) async fn report_replacement(
-    node: &Node,
-    storage: &ControlStore,
-    standing: Standing,
-) -> Result<(), StorageError> {
+pub(super) async fn report_replacement(node: &Node, storage: &ControlStore) -> Result<(), StorageError> {
+    let standing = node.checks.standing();
     loop {
         let Reading { version, mut owners, .. } = read(storage).await?;
         let is_own = owners.is_joined(node.view.load().topology()) || standing.is_succeeded_by(&owners);

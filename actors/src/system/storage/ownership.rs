@@ -1,20 +1,20 @@
 //! Drives the [`Ownership`] of a member, which acquires and renews its cluster's ownership of the storage backend.
 
 use std::future::pending;
-use std::mem::replace;
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use gristmill_core::Outbox;
 use gristmill_core::membership::Downing;
-use gristmill_core::ownership::{Config, Effect, Environment, Event, Input, Ownership, STORAGE_TIMEOUT, Standing};
+use gristmill_core::ownership::{Config, Effect, Environment, Event, Input, Ownership, STORAGE_TIMEOUT};
+use gristmill_core::topology::Topology;
 use gristmill_messages::logging;
 use gristmill_storage::StorageError;
-use gristmill_transport::watch;
 use tokio::time::{Instant, sleep_until};
 
 use super::comparison::{BackendComparison, compare};
+use super::generation::ask_for_generation;
 use super::owners::{self, poll_interval, this_process};
 use crate::node::Node;
 use crate::node::store::ControlStore;
@@ -44,19 +44,14 @@ pub(super) struct OwnershipDriver {
     /// Startup waits until this time for the backend ids of the members that it has joined. The comparison is then
     /// repeated in the background.
     compare_until: Instant,
-    /// Publishes [`Ownership::standing`].
-    standing: watch::Sender<Standing>,
-    /// The generation that a peer has published.
-    inherited: watch::Receiver<Option<u64>>,
+    /// The members that it has joined, until it has asked them for their generation.
+    first_topology: Option<Arc<Topology>>,
+    /// Their answer. Pending if none is awaited.
+    inherited: BoxFuture<'static, Option<u64>>,
 }
 
 impl OwnershipDriver {
-    pub(super) fn new(
-        node: Arc<Node>,
-        storage: ControlStore,
-        standing: watch::Sender<Standing>,
-        inherited: watch::Receiver<Option<u64>>,
-    ) -> Self {
+    pub(super) fn new(node: Arc<Node>, storage: ControlStore) -> Self {
         let config = Config {
             cluster: node.config.name.clone(),
             me: node.me.id,
@@ -67,6 +62,7 @@ impl OwnershipDriver {
         };
         let machine = Ownership::new(config, node.clock.now(), random());
         let now = Instant::now();
+        let first_topology = Some(Arc::clone(node.view.load().topology()));
         Self {
             node,
             storage,
@@ -74,8 +70,8 @@ impl OwnershipDriver {
             next_tick: now,
             operation: pending().boxed(),
             compare_until: now + STORAGE_TIMEOUT,
-            standing,
-            inherited,
+            first_topology,
+            inherited: pending().boxed(),
         }
     }
 
@@ -105,6 +101,10 @@ impl OwnershipDriver {
     async fn next_input(&mut self) -> Result<Input, StorageRefusal> {
         tokio::select! {
             biased;
+            generation = &mut self.inherited => {
+                self.inherited = pending().boxed();
+                Ok(Input::Inherited(generation))
+            }
             input = &mut self.operation => {
                 self.operation = pending().boxed();
                 input
@@ -127,13 +127,12 @@ impl OwnershipDriver {
             is_isolated: node.isolated().is_some(),
             has_witness: node.witness.is_in_charge(),
         };
-        if let Some(generation) = *self.inherited.borrow() {
-            self.machine.inherit(generation);
-        }
         let mut out = Outbox::new();
         self.machine.handle(environment, input, &mut out);
-        let standing = self.machine.standing();
-        self.standing.send_if_modified(|last| replace(last, standing) != standing);
+        node.checks.set_standing(self.machine.standing());
+        if let Some(peers) = self.first_topology.take_if(|_| self.machine.needs_generation()) {
+            self.inherited = ask_for_generation(Arc::clone(node), peers).boxed();
+        }
 
         for effect in out.drain_effects() {
             self.perform(effect);

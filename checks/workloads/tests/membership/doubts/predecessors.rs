@@ -1,6 +1,6 @@
 //! Earlier members that are still named in the database are no other cluster.
 
-use gristmill::GrainClient as _;
+use gristmill::{GrainClient as _, Shutdown};
 use gristmill_testkit::World;
 use gristmill_testkit::internal::{Action, Fault, Internals as _, run_once, seeds_or};
 use tokio::time::sleep;
@@ -50,18 +50,21 @@ fn member_that_is_cut_off_in_a_deploy_resets_no_room() {
 }
 
 #[test]
-fn member_that_stalls_through_a_takeover_resets_no_room() {
-    run_once(World::builder(), 1, async |world| {
-        world.start(2, kinds()).await;
-        sleep(2 * SECOND).await;
-        world.inject(Fault::new(Action::Stall, 1, 60 * SECOND));
-        world.inject(Fault::new(Action::Crash, 0, SECOND));
-        sleep(50 * SECOND).await;
-        assert_eq!(visit_on(world, 0).await, 1);
-        world.await_recovery().await;
-        sleep(10 * SECOND).await;
-        assert_eq!(visit_on(world, 0).await, 2);
-    });
+fn member_that_pauses_through_a_takeover_resets_no_room() {
+    for action in [Action::Stall, Action::Disconnect] {
+        run_once(World::builder(), 1, async |world| {
+            world.start(2, kinds()).await;
+            sleep(2 * SECOND).await;
+            world.inject(Fault::new(action, 1, 55 * SECOND));
+            sleep(10 * SECOND).await;
+            world.inject(Fault::new(Action::Crash, 0, SECOND));
+            sleep(30 * SECOND).await;
+            assert_eq!(visit_on(world, 0).await, 1);
+            world.await_recovery().await;
+            sleep(15 * SECOND).await;
+            assert_eq!(visit_on(world, 0).await, 2, "{action:?}");
+        });
+    }
 }
 
 #[test]
@@ -119,4 +122,20 @@ fn loss_of_the_three_oldest_members_resets_no_other_room() {
         sleep(40 * SECOND).await;
         assert_eq!(visit(&client).await, visits);
     });
+}
+
+#[test]
+fn quick_replacement_in_an_outage_resets_no_room() {
+    for seed in seeds_or(6) {
+        let shutdown = Shutdown::graceful(17 * SECOND).wait_for_successor();
+        run_once(World::builder().without_witness().surges().shutdown(shutdown), seed, async |world| {
+            let client = world.start(1, kinds()).await;
+            visit(&client).await;
+            world.inject(Fault::new(Action::Outage, 0, 30 * SECOND));
+            world.inject(Fault::new(Action::Surge, 0, SECOND));
+            world.await_recovery().await;
+            sleep(10 * SECOND).await;
+            assert_eq!(visit(&client).await, [2; GRAINS], "seed {seed}");
+        });
+    }
 }
