@@ -41,6 +41,7 @@ mod challenge;
 mod decision;
 mod liveness;
 mod machine;
+mod protocol;
 mod record;
 mod standing;
 #[cfg(test)]
@@ -48,6 +49,7 @@ mod tests;
 
 pub use challenge::{CHALLENGE_POLLS, Challenge, ChallengeStatus};
 pub use liveness::{LivenessCheck, LivenessStep};
-pub use machine::{Config, DiscardScope, Effect, Environment, Event, Input, Ownership, Reading, STORAGE_TIMEOUT};
+pub use machine::{Ownership, STORAGE_TIMEOUT};
+pub use protocol::{Config, DiscardScope, Effect, Environment, Event, Input, Reading};
 pub use record::{MAX_OWNERS, Owner, Owners, Process, record};
 pub use standing::Standing;
