@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use gristmill_core::placement::deactivation::Phase;
 use gristmill_core::topic::log::Published;
 use gristmill_core::transaction::subscription::DeferredMessage;
 
@@ -61,12 +60,12 @@ impl Cell {
         }
     }
 
-    /// Delays the end of the activation until its at-most-once publications have left, unless it is stopped by force.
+    /// Delays the end of the activation until its at-most-once publications have left.
     pub(super) async fn await_publications(&self) {
         let node = self.context.cluster.original_node();
         // The publications of a commit that moves would never leave.
         let moves_commit = self.context.known_driver().is_some_and(|it| it.is_movable() && !it.pipeline.is_settled());
-        if !self.has_reached(Phase::Aborted) && !moves_commit {
+        if !moves_commit {
             node.topics.work.await_publications(self.context.activation, node.config.request_timeout).await;
         }
     }

@@ -1,7 +1,7 @@
 //! The task of a cell: it activates the grain, runs its turns, and deactivates it or lets it go cold.
 
 use std::future::{Future, poll_fn};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
 
@@ -30,23 +30,23 @@ impl Cell {
             let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
             task.cell.lock().waker = Some(waker);
             let Some(start) = task.start.take() else { return };
-            let end = {
-                let ending = &task.cell.ending;
-                let mut main_loop = pin!(task.cell.main_loop(start));
-                poll_fn(move |cx| {
-                    if ending.has_reached(Phase::Aborted) {
-                        return Poll::Ready(TaskExit::Cancelled);
-                    }
-                    main_loop.as_mut().poll(cx)
-                })
-                .await
-            };
-            task.end = end;
+            let end = task.cell.unless_aborted(pin!(task.cell.main_loop(start))).await;
+            task.end = end.unwrap_or(TaskExit::Cancelled);
             if !matches!(task.end, TaskExit::Cold) {
                 Box::pin(task.cell.conclude(&task.end)).await;
             }
             drop(task);
         });
+    }
+
+    /// Runs work of the cell's task until the activation is stopped by force, which wakes that task.
+    fn unless_aborted<F: Future>(&self, mut work: Pin<&mut F>) -> impl Future<Output = Option<F::Output>> {
+        poll_fn(move |cx| {
+            if self.ending.has_reached(Phase::Aborted) {
+                return Poll::Ready(None);
+            }
+            work.as_mut().poll(cx).map(Some)
+        })
     }
 
     /// Finishes the work that outlasts the grain's code, reports its hook, and packs its parcel.
@@ -60,7 +60,7 @@ impl Cell {
             self.ending.update(Ending::finish_hook);
         }
         // The directory may not know of this end yet, so new messages have to wait in the mailbox until now.
-        self.await_publications().await;
+        self.unless_aborted(pin!(self.await_publications())).await;
 
         match exit {
             TaskExit::Deactivated(cause) => self.apply(&mut self.lock(), *cause, Start::Now),
