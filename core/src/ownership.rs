@@ -33,7 +33,7 @@
 //!   successors have evicted it by the witness.
 //! - A generation without other conflicts ends [as a precaution](Owners::spared_generation).
 //!
-//! A member spares nothing if it has itself stalled for as long as a challenge, or if both sides of a partition may run.
+//! A member spares nothing if it has itself stalled as long as a challenge, or if both sides of a partition may run.
 //!
 //! This module is shared by the crates of Gristmill, and is not a stable API. The encoding of the record is stable.
 

@@ -3,7 +3,7 @@
 //! An activation loads its state at its first turn. Most turns only read it, because a write would reveal that it is
 //! stale. The turn that is running when an activation is told to stop may still write.
 //!
-//! In every sixth seed, the grains stand for memory that moves. A precaution then spares them, and the same rules apply.
+//! In every sixth seed, the grains stand for memory that moves. A precaution spares them, and the same rules apply.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

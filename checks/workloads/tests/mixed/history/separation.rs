@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use gristmill::membership::MemberId;
 use gristmill::monitoring::{ClusterEvent, Operation};
 use gristmill_testkit::FaultKind;
 use gristmill_testkit::internal::{Action, Event, Fault, Host, ProcessId};
@@ -55,43 +54,31 @@ impl History {
         let faults = || self.faults_during(period);
         let has_stalled = faults().any(|fault| fault.action == Action::Stall && hosts_of(&fault).contains(&host));
         has_stalled && faults().any(|fault| cuts_database(&fault))
-            || self.outages_of_all_members(period.end).next().is_some()
+            || self.joins_in_an_outage(period.end).any(|join| join.process.is_some_and(|it| it.host == host))
             || faults().any(|fault| self.may_be_evicted(Host::Member(fault.member), period))
     }
 
-    /// The recent outages that have outlasted the ids of all members, which therefore stay recorded as the owners.
-    pub(crate) fn outages_of_all_members(&self, at: Moment) -> impl Iterator<Item = Range<Moment>> {
+    /// The joins during a recent fault of the database. Such a member serves before it has acquired the ownership.
+    pub(crate) fn joins_in_an_outage(&self, at: Moment) -> impl Iterator<Item = &Observed<Event>> {
         let is_recent = move |fault: &Observed<Fault>| fault.at < at && at.time < recovery_of(fault);
-        self.faults().filter(move |fault| cuts_database(fault) && is_recent(fault)).filter_map(|fault| {
-            let end = self.moment_at(fault.at.time + fault.duration + SETTLING_TIME);
-            let start = self.moment_at(self.start_of_outage(fault.at.time).saturating_sub(SETTLING_TIME));
-            let is_new = |process| self.member_of(process, start).is_none_or(|id| self.has_left(process, id, end));
-            self.members_at(end).all(is_new).then_some(start..end)
+        self.faults().filter(move |fault| fails_writes(fault) && is_recent(fault)).flat_map(move |fault| {
+            let outage = self.start_of_outage(fault.at.time)..fault.at.time + fault.duration + SETTLING_TIME;
+            let joins = self.events.iter().filter(move |it| it.at < at && started_member(it).is_some());
+            joins.filter(move |join| outage.contains(&join.at.time))
         })
     }
 
-    /// Whether a node has joined in this period while no other member was running, so that it has formed a cluster.
-    pub(crate) fn forms_a_cluster(&self, period: &Range<Moment>) -> bool {
-        let mut joins = self.events.iter().filter(|it| period.contains(&it.at) && started_member(it).is_some());
-        joins.any(|join| {
-            let mut others = self.members_at(join.at).filter(|other| Some(*other) != join.process);
-            self.has_faults(&(join.at..join.at)) && others.all(|other| self.member_of(other, join.at).is_none())
-        })
-    }
-
-    fn members_at(&self, at: Moment) -> impl Iterator<Item = ProcessId> + use<> {
-        Vec::from_iter(self.processes_during(&(at..at)).filter(|it| it.host != Host::Client)).into_iter()
+    /// Whether no other member was running at this join.
+    pub(crate) fn forms_a_cluster(&self, join: &Observed<Event>) -> bool {
+        let is_other = |process: &ProcessId| process.host != Host::Client && Some(*process) != join.process;
+        self.processes_during(&(join.at..join.at)).filter(is_other).all(|it| self.member_of(it, join.at).is_none())
     }
 
     /// Faults of the database that overlap are one outage.
     fn start_of_outage(&self, during: Duration) -> Duration {
-        let mut earlier = self.faults().filter(|it| cuts_database(it) && it.at.time < during);
+        let mut earlier = self.faults().filter(|it| fails_writes(it) && it.at.time < during);
         let overlapping = earlier.find(|it| during <= it.at.time + it.duration + SETTLING_TIME);
         overlapping.map_or(during, |fault| self.start_of_outage(fault.at.time))
-    }
-
-    fn has_left(&self, process: ProcessId, id: MemberId, by: Moment) -> bool {
-        self.member_of(process, by) != Some(id) || self.shutdown_of(process).is_some_and(|it| it.start < by)
     }
 
     /// Whether a member was unresponsive, so that others may have had to wait for it.
@@ -99,10 +86,22 @@ impl History {
         self.faults_during(period).any(|fault| silences(&fault) || is_crash(&fault))
     }
 
-    /// Whether another host has crashed within this period, or has fallen silent for long enough to be evicted.
-    pub(crate) fn has_new_failure_beside(&self, host: Host, period: &Range<Moment>) -> bool {
-        let mut faults = self.faults().filter(|fault| period.contains(&fault.at) && hosts_of(fault) != [host; 2]);
-        faults.any(|fault| is_crash(&fault) || silences(&fault) && fault.duration >= MIN_SILENCE)
+    /// Whether another process begins to shut down or crashes within this period, or a fault justifies its eviction.
+    pub(crate) fn loses_process_beside(&self, own: ProcessId, period: &Range<Moment>) -> bool {
+        let mut others = self.processes_during(period).filter(|it| *it != own && it.host != Host::Client);
+        others.any(|other| {
+            let ends = [self.crash_of(other), self.shutdown_of(other).map(|shutdown| shutdown.start)];
+            ends.iter().flatten().any(|end| period.contains(end)) || self.is_rightly_evicted(other, period)
+        })
+    }
+
+    /// Whether a fault separates a host from all other members at this moment.
+    pub(crate) fn is_isolated(&self, host: Host, at: Moment) -> bool {
+        self.faults().any(|fault| {
+            matches!(fault.action, Action::Partition | Action::Disconnect)
+                && Host::Member(fault.member) == host
+                && (fault.at.time..fault.at.time + fault.duration).contains(&at.time)
+        })
     }
 
     /// Whether half of the members have failed, or were joining or leaving during a failure.
@@ -164,4 +163,8 @@ const fn cuts_links(fault: &Fault) -> bool {
 
 const fn cuts_database(fault: &Fault) -> bool {
     matches!(fault.action, Action::Disconnect | Action::LoseDatabase | Action::StaggeredOutage | Action::Outage)
+}
+
+fn fails_writes(fault: &Fault) -> bool {
+    cuts_database(fault) || fault.action == Action::UnreliableCommits
 }

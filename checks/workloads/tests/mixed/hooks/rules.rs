@@ -39,8 +39,12 @@ fn ended_grain_stays_ended(history: &History) -> Verdict {
     for ended in history.deletions(Grain::Session).chain(deactivations) {
         let Some(hook) = commits().find(|commit| commit.at > ended) else { continue };
         history.count("hook: follows an end");
+        let mut activations = history.activations.iter().filter(|it| it.grain == Grain::Session);
+        let was_active = activations.any(|it| Some(it.process) == hook.execution.process && it.contains(ended));
+        let is_late = was_active && history.has_failures(&(ended..ended)) && history.has_conflict(&(ended..hook.at));
         ensure!(
             may_be_called(history, &(ended..hook.at), hook.clock)
+                || history.permits("An abandoned commit may be applied after the next activation has loaded", is_late)
                 || history.permits("A late first commit is not detected", hook.execution.at < ended),
             "{:?} revives a grain that has ended at {ended:?}",
             hook.execution

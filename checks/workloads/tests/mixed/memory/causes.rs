@@ -143,8 +143,8 @@ impl End<'_> {
 
     fn follows_a_start_in_an_outage(&self) -> bool {
         let history = self.history;
-        let mut outages = history.outages_of_all_members(self.life.end);
-        history.setup.membership == Membership::Majority && outages.any(|it| history.forms_a_cluster(&it))
+        let mut joins = history.joins_in_an_outage(self.life.end);
+        history.setup.membership == Membership::Majority && joins.any(|join| history.forms_a_cluster(join))
     }
 
     fn is_idle(&self) -> bool {

@@ -217,7 +217,10 @@ fn lost_changes(history: &History, activation: &Activation) -> Vec<ExecutionId> 
 impl Counter {
     /// Whether the member of the activation must count it.
     fn includes(self, loss: &Loss<'_>) -> bool {
+        // The lobby has run its hook before its member has dropped the message.
+        let is_handed_over = loss.activation.grain == Grain::Lobby && loss.activation.has_moved();
         self.grains().contains(&loss.activation.grain)
+            && !is_handed_over
             && !loss.changes.is_empty()
             && !matches!(loss.cause, Some(Cause::Crash | Cause::Deletion | Cause::IdleOrStopped | Cause::InTransit(_)))
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gristmill::generated::simulation::ActivityKind;
 use gristmill::membership::{MemberId, MemberStatus};
-use gristmill::monitoring::ClusterEvent;
+use gristmill::monitoring::{ClusterEvent, Operation};
 use gristmill_testkit::internal::{Event, ProcessId};
 
 use crate::change::Grain;
@@ -27,11 +27,11 @@ const ANNOUNCEMENT: Duration = Duration::from_millis(250);
 pub(super) enum TransitCause {
     Crash,
     Eviction,
-    /// It was shut down, and no other host was running.
+    /// It was shut down, and no other host was running within its reach.
     NoSuccessor,
     /// It was shut down, and its grace period has ended during a fault.
     UnreachableSuccessor,
-    /// It was drained or withdrew, and the last other host has failed while the state was on its way there.
+    /// It had begun to leave, which cannot be undone, when the last other host failed or was shut down.
     FailedSuccessor,
     /// Only for unsaved changes.
     OtherWriter,
@@ -76,10 +76,11 @@ fn cause_on(history: &History, holder: ProcessId, period: &Range<Moment>) -> Opt
     if history.is_rightly_evicted(holder, period) {
         return Some(TransitCause::Eviction);
     }
-    // A moment later, the same failure would have hit the state on that host.
-    let handover = history.moment_at(period.start.time.saturating_sub(ANNOUNCEMENT))..period.end;
-    let stays = history.shutdown_of(holder).is_none_or(|shutdown| shutdown.start >= period.end);
-    if stays && history.has_new_failure_beside(holder.host, &handover) && lacks_a_host(history, period) {
+    // A moment later, the same event would have cost the state on that host.
+    if history.loses_process_beside(holder, &(departure_of(history, holder, period)..period.end))
+        && lacks_a_host(history, period)
+        && (history.shutdown_of(holder).is_none_or(|it| it.start >= period.end) || history.has_silent_member(period))
+    {
         return Some(TransitCause::FailedSuccessor);
     }
 
@@ -89,13 +90,25 @@ fn cause_on(history: &History, holder: ProcessId, period: &Range<Moment>) -> Opt
     let lacks_a_successor = if history.setup.waits_for_successor {
         has_waited && lacks_a_host(history, &last_chance)
     } else {
-        lacks_a_host(history, &shutdown)
+        lacks_a_host(history, &shutdown) || history.is_isolated(holder.host, shutdown.start)
     };
     if lacks_a_successor {
         Some(TransitCause::NoSuccessor)
     } else {
         (has_waited && history.has_silent_member(&shutdown)).then_some(TransitCause::UnreachableSuccessor)
     }
+}
+
+/// When the holder of a state in transit has last relied on another host. An outage can delay the move after a drain.
+fn departure_of(history: &History, holder: ProcessId, transit: &Range<Moment>) -> Moment {
+    let earlier = history.events_of(holder).rev().filter(|event| event.at < transit.end);
+    let drain = earlier.take_while(|event| started_member(event).is_none()).find(|event| is_drain(event));
+    let began = drain.map_or(transit.start, |drain| drain.at.min(transit.start));
+    history.moment_at(began.time.saturating_sub(ANNOUNCEMENT))
+}
+
+const fn is_drain(event: &Event) -> bool {
+    matches!(event, Event::Cluster(ClusterEvent::Ordered { operation: Operation::Drain, .. }))
 }
 
 /// Whether all members are down, drained or leaving at some moment of a period.
@@ -122,7 +135,7 @@ pub(crate) fn lacks_a_host_that_joined(history: &History, by: Moment, period: &R
                 hosts.retain(|_, host| *host != member.id);
             }
             Event::Ended | Event::Cluster(Fenced { .. }) => _ = hosts.remove(&event.process),
-            other if begins_a_shutdown(other) => _ = hosts.remove(&event.process),
+            other if begins_a_shutdown(other) || is_drain(other) => _ = hosts.remove(&event.process),
             _ => {}
         }
     }

@@ -69,7 +69,10 @@ fn moved_grain_resumes_without_a_caller(history: &History) -> Verdict {
         let transit = ended..new.opened.at;
         let failure =
             history.observed::<StartFailed>().rfind(|it| it.0 == new.opened.grain && transit.contains(&it.at));
-        let due = failure.map_or(ended.time, |failure| failure.at.time + MAX_BACKOFF);
+        // The lobby also fails once after it has opened.
+        let attempt = history.observed::<Opened>().rfind(|it| it.grain == new.opened.grain && transit.contains(&it.at));
+        let failed_at = failure.map(|it| it.at).max(attempt.map(|it| it.at));
+        let due = failed_at.map_or(ended.time, |at| at.time + MAX_BACKOFF);
         let is_prompt = transit.end.time <= due + MAX_TRANSIT;
         let is_delayed = history.has_faults(&transit) || lacks_a_host(history, &transit);
         let is_recovering = is_delayed && transit.end < history.settled_at();
