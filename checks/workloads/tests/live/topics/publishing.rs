@@ -245,3 +245,20 @@ fn crash_with_the_very_first_message_is_reported() {
         assert_eq!(expect_gap(&mut stream).await, 1);
     });
 }
+
+#[test]
+fn forced_stop_does_not_wait_for_the_topic() {
+    run(async |world| {
+        let context = world.start(3, [Kind::of::<Sensor>().deactivation_timeout(SECOND / 10)]).await;
+        let name = apart_from_topic(&context, "sensor");
+        let sensor = SensorClient::new(&context, &name);
+        sensor.report(0).await.unwrap();
+        cut_off_from_topic(world, &context, ("sensor", &name), 3 * SECOND).await;
+        sensor.report(1).deadline(SHORT_DEADLINE).await.unwrap();
+
+        let began = world.elapsed();
+        context.grain(("sensor", &name)).deactivate().await.unwrap();
+        sensor.regret(9).await.unwrap_err();
+        assert!(world.elapsed() < began + SECOND / 2);
+    });
+}
