@@ -3,15 +3,15 @@
 //! A member asks only once it no longer answers that it stays. Of any two, at least one therefore learns of the other.
 
 use futures_util::future::join_all;
-use gristmill_core::Member;
 use gristmill_core::departure::wind_down::ShutdownStatus;
 use gristmill_core::grace::SURVEY_TIMEOUT;
+use gristmill_core::{KindName, Member};
 use gristmill_messages::MemberId;
 use gristmill_messages::remote::SystemActor;
 use gristmill_transport::Lane;
 use tokio::time::Instant;
 
-use crate::call::reserved::{BULK_HANDOVER, DRAINED};
+use crate::call::reserved::{BULK_HANDOVER, DRAINED, TOPIC_KIND, is_reserved_kind};
 use crate::call::schema::placement::{DrainRequest, DrainResponse};
 use crate::node::{MemberListMessage, Node, PeerRequest};
 use crate::runtime::timer::deadline_in;
@@ -37,11 +37,14 @@ pub(crate) enum SilentHost {
     Stops,
 }
 
-/// The hosts other than `host` that do not stay.
+/// The other hosts of the kinds of `host` that do not stay.
 pub(super) async fn find_stopping_peers(node: &Node, host: &Member, silent: SilentHost) -> Vec<MemberId> {
     let deadline = deadline_in(SURVEY_TIMEOUT);
     let mut peers = node.view.load().topology().members().to_vec();
-    peers.retain(|peer| peer.id != host.id && !peer.kinds.contains(DRAINED));
+    // The query would end the warm-up of a member, although the drain may be refused.
+    let has_grains = |kind: &KindName| !is_reserved_kind(kind.as_str()) || kind.as_str() == TOPIC_KIND;
+    let shares_kinds = |peer: &Member| peer.kinds.intersection(&host.kinds).any(has_grains);
+    peers.retain(|peer| peer.id != host.id && !peer.kinds.contains(DRAINED) && shares_kinds(peer));
     let stops = |peer: Member| async move {
         let status = ask(node, &peer, deadline).await;
         status.map_or(silent == SilentHost::Stops, |status| status != ShutdownStatus::Staying).then_some(peer.id)

@@ -227,6 +227,22 @@ async fn crash_of_the_last_host_ends_the_warm_up() {
     assert_eq!(lost_rooms(&second, 1).await, 0);
 }
 
+#[test]
+fn refused_drain_ends_no_warm_up() {
+    run(async |_| {
+        let site = Site::with_seeds();
+        let (_a, first) = start(site.config("a")).await;
+        let (_b, second) = start(site.config("b").warm_up(Duration::ZERO)).await;
+        let (_c, third) = start(site.config("c").warm_up(Duration::MAX)).await;
+        sleep(SECOND).await;
+        let drain = async |member: &ClusterContext| member.operator("test").drain(member.id()).await;
+        let (one, other) = tokio::join!(drain(&first), drain(&second));
+        assert!(one.is_err() || other.is_err());
+        sleep(SECOND).await;
+        assert_eq!(third.health(), Err(Unhealthy::WarmingUp));
+    });
+}
+
 #[tokio::test(start_paused = true)]
 async fn rejoin_has_no_warm_up() {
     let site = Site::with_seeds();

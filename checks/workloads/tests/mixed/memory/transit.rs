@@ -135,7 +135,7 @@ pub(crate) fn lacks_a_host_that_joined(history: &History, by: Moment, period: &R
                 hosts.retain(|_, host| *host != member.id);
             }
             Event::Ended | Event::Cluster(Fenced { .. }) => _ = hosts.remove(&event.process),
-            other if begins_a_shutdown(other) || is_drain(other) => _ = hosts.remove(&event.process),
+            other if begins_a_shutdown(other) => _ = hosts.remove(&event.process),
             _ => {}
         }
     }
