@@ -85,7 +85,9 @@ fn loss_on_a_running_member_is_counted(history: &History) -> Verdict {
             Counter::LostMemoryOrMovedStates,
             Counter::FailedDeactivations,
         ] {
-            let own = losses.iter().filter(|loss| loss.activation.process == last.of);
+            // The members keep running while their metrics are read.
+            let is_earlier = |it: &Activation| it.ended.is_none_or(|ended| ended.time <= last.at.time);
+            let own = losses.iter().filter(|loss| loss.activation.process == last.of && is_earlier(loss.activation));
             let expected: Vec<_> = own.filter(|loss| counter.includes(loss)).collect();
             let counted = counter.read(&last.metrics);
             ensure!(counted >= expected.len() as u64, "{counter:?} is {counted} despite {expected:?}");
