@@ -13,7 +13,11 @@ pub(super) enum Phase {
     /// The member does not know who owns the backend.
     Unknown,
     /// The member waits for the owners to answer this challenge.
-    Challenging(Challenge),
+    Challenging {
+        challenge: Challenge,
+        /// One of the record's conflicts is that of the member's cluster. It is void if the owners do not answer.
+        has_counted: bool,
+    },
     /// The member's cluster owns the backend.
     Owning,
 }
@@ -113,7 +117,7 @@ fn for_other_cluster(situation: Situation<'_>) -> Decision {
             return Decision::Claim { starts_generation: is_displaced, counts_conflict: true };
         }
         Phase::Owning | Phase::Unknown => None,
-        Phase::Challenging(challenge) => Some(challenge),
+        Phase::Challenging { challenge, .. } => Some(challenge),
     };
     match ChallengeStatus::of(awaited, &stored.challenged_by, now) {
         ChallengeStatus::Absent => Decision::Challenge,

@@ -54,7 +54,7 @@ struct Poll {
 
 #[derive(Debug)]
 enum Write {
-    Challenge { author: String, poll_interval: Duration },
+    Challenge(Owners),
     Own { generation: u64, spared_generation: u64, former_name: Option<String> },
 }
 
@@ -74,7 +74,7 @@ pub struct Ownership {
     awake_until: Timestamp,
     /// The last poll has failed, or is overdue.
     is_failing: bool,
-    /// The generation of the last record, whoever has owned it. The activations belong to that one.
+    /// The last generation that was read or written, even if it is another cluster's. The activations belong to it.
     last_generation: Option<u64>,
     standing: Standing,
     /// The record has passed to another cluster. Taking it back needs a new generation, and at least this discard.
@@ -131,7 +131,7 @@ impl Ownership {
             // The poll was abandoned.
             (_, None) | (Input::Postponed, _) => {}
             (Input::Read(reading), Some(poll)) => self.read(environment, reading, poll, out),
-            (Input::Written, Some(poll)) => self.written(now, poll, out),
+            (Input::Written, Some(poll)) => self.written(environment, poll, out),
             (Input::Outdated, Some(poll)) if poll.retries < MAX_RETRIES => {
                 self.poll = Some(Poll { retries: poll.retries + 1, write: None, ..poll });
                 out.effect(Effect::Read);
@@ -285,7 +285,7 @@ impl Ownership {
                     if is_joined { stored.poll_interval(self.config.poll_interval) } else { self.config.poll_interval };
                 own.poll_milliseconds = wall_time::millis(polls);
                 if starts_generation {
-                    self.start_generation(&mut own, &stored, topology);
+                    self.start_generation(&mut own, &stored);
                 } else {
                     own.continue_generation(&stored, topology);
                 }
@@ -317,12 +317,9 @@ impl Ownership {
     }
 
     /// Conflicts are counted per generation, so `own` gets none of the stored ones.
-    fn start_generation(&mut self, own: &mut Owners, stored: &Owners, topology: &Topology) {
+    fn start_generation(&mut self, own: &mut Owners, stored: &Owners) {
         own.generation = self.rng.random_range(FIRST_GENERATION + 1..=u64::MAX);
-        // The challenge of a serving member counts a conflict in case the owners are alive, but they have not answered.
-        let is_own_challenge = matches!(self.phase, Phase::Challenging(_)) && stored.is_challenged_from(topology);
-        let is_author = stored.challenged_by == self.config.me.to_string();
-        let has_counted = is_own_challenge && (!is_author || self.service == Service::Serving);
+        let has_counted = matches!(self.phase, Phase::Challenging { has_counted: true, .. });
         if stored.serving_conflicts() <= u64::from(has_counted) {
             own.spared_generation = stored.generation;
         }
@@ -417,8 +414,7 @@ impl Ownership {
     ) {
         let is_counted = stored.is_challenged_from(environment.topology) && stored.serving_conflicts() > 0;
         if is_counted || self.is_starting() || self.has_only_stalled() {
-            let poll_interval = stored.poll_interval(self.config.poll_interval);
-            self.await_answer(environment.now, stored.challenged_by, poll_interval);
+            self.await_answer(environment, stored);
         } else {
             stored.count_conflict(false);
             self.write_challenge(version, stored, poll, out);
@@ -426,23 +422,30 @@ impl Ownership {
     }
 
     fn write_challenge(&mut self, version: Option<u64>, record: Owners, poll: Poll, out: &mut OwnershipOut) {
-        let poll_interval = record.poll_interval(self.config.poll_interval);
-        let write = Write::Challenge { author: record.challenged_by.clone(), poll_interval };
+        let write = Write::Challenge(record.clone());
         self.poll = Some(Poll { write: Some(write), ..poll });
         out.effect(Effect::Write(version, record));
     }
 
-    fn await_answer(&mut self, now: Timestamp, author: String, poll_interval: Duration) {
-        self.phase = Phase::Challenging(Challenge::new(author, now, poll_interval));
+    fn await_answer(&mut self, environment: Environment<'_>, record: Owners) {
+        // The author may leave the topology before the challenge expires.
+        let has_counted = if record.challenged_by == self.config.me.to_string() {
+            self.service == Service::Serving
+        } else {
+            record.is_challenged_from(environment.topology)
+        };
+        let poll_interval = record.poll_interval(self.config.poll_interval);
+        let challenge = Challenge::new(record.challenged_by, environment.now, poll_interval);
+        self.phase = Phase::Challenging { challenge, has_counted };
         // This side of a partition may continue, whatever the answer.
         if self.config.allows_split_brain && self.is_paused() {
             self.service = Service::Serving;
         }
     }
 
-    fn written(&mut self, now: Timestamp, mut poll: Poll, out: &mut OwnershipOut) {
+    fn written(&mut self, environment: Environment<'_>, mut poll: Poll, out: &mut OwnershipOut) {
         match poll.write.take() {
-            Some(Write::Challenge { author, poll_interval }) => self.await_answer(now, author, poll_interval),
+            Some(Write::Challenge(record)) => self.await_answer(environment, record),
             Some(Write::Own { generation, spared_generation, former_name }) => {
                 let scope = self.enter_generation(generation, spared_generation);
                 self.discard(scope, &mut poll, out);

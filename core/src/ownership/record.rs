@@ -123,13 +123,12 @@ impl Owners {
     }
 
     pub(super) fn is_challenged_from(&self, topology: &Topology) -> bool {
-        self.challenged_by.parse().is_ok_and(|id| topology.member(id).is_some())
+        contains(topology, &self.challenged_by)
     }
 
     /// How many of the owners the topology contains.
     pub(super) fn count_in(&self, topology: &Topology) -> usize {
-        let known = |id: MemberId| topology.members().iter().chain(topology.leaving()).any(|member| member.id == id);
-        self.members.iter().filter(|owner| owner.id.parse().is_ok_and(known)).count()
+        self.members.iter().filter(|owner| contains(topology, &owner.id)).count()
     }
 
     /// The poll interval to assume for the owners.
@@ -137,6 +136,12 @@ impl Owners {
     pub fn poll_interval(&self, own: Duration) -> Duration {
         own.max(Duration::from_millis(self.poll_milliseconds))
     }
+}
+
+/// Whether the member with this stored id is in the topology. It may be leaving.
+fn contains(topology: &Topology, id: &str) -> bool {
+    let mut members = topology.members().iter().chain(topology.leaving());
+    id.parse().is_ok_and(|id: MemberId| members.any(|member| member.id == id))
 }
 
 impl fmt::Display for Owners {

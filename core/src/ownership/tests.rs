@@ -18,10 +18,11 @@ fn record_of(id: u128, generation: u64) -> Owners {
     Owners { generation, ..Owners::of("shop", &topology(id)) }
 }
 
-/// Member 5, alone in its cluster, and the record.
+/// Member 5, by default alone in its cluster, and the record.
 struct Fixture {
     machine: Ownership,
     record: Owners,
+    topology: Topology,
     has_witness: bool,
     may_be_dead: bool,
     is_down: bool,
@@ -52,6 +53,7 @@ impl Fixture {
         Self {
             machine,
             record,
+            topology: topology(5),
             has_witness: false,
             may_be_dead: false,
             is_down: false,
@@ -74,7 +76,7 @@ impl Fixture {
 
     fn handle(&mut self, second: u64, input: Input) {
         let now = Timestamp::from_millis(second * 1000);
-        let topology = &topology(5);
+        let topology = &self.topology;
         let mut next = Some(input);
         let mut out = Outbox::new();
         while let Some(input) = next.take() {
@@ -272,6 +274,26 @@ fn shared_challenge_shows_a_second_serving_cluster() {
     assert_eq!(member.record.conflicts, 2);
     member.run(2..20);
     assert_eq!(member.discards, 1);
+}
+
+#[test]
+fn challenge_of_a_peer_that_exits_is_no_evidence() {
+    let member_with = |id| Member::new(MemberId::new(id), "a:1", []);
+    let staying = Topology::new(TopologyVersion::new(1), vec![member_with(5), member_with(6)], Vec::new());
+    let leaving = topology(5).with_leaving(vec![member_with(6)]);
+    for with_peer in [staying, leaving] {
+        let challenged_by = MemberId::new(6).to_string();
+        let mut member = Fixture::unstarted(Owners { challenged_by, conflicts: 1, ..record_of(3, 7) });
+        member.topology = with_peer;
+        member.is_down = true;
+        member.tick(0);
+        member.handle(0, Input::Inherited(Some(7)));
+        member.is_down = false;
+        member.tick(1);
+        member.topology = topology(5);
+        member.run(2..20);
+        assert_eq!((member.record.spared_generation, member.discards), (7, 0));
+    }
 }
 
 #[test]

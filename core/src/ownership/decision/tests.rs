@@ -33,7 +33,8 @@ fn each_situation_has_its_decision() {
     let empty_in_conflict = &in_conflict(empty);
     let unknown = &Phase::Unknown;
     let deadline = Timestamp::from_millis(4000);
-    let challenging = &Phase::Challenging(Challenge::new("5".into(), Timestamp::ZERO, Duration::from_secs(1)));
+    let challenge = Challenge::new("5".into(), Timestamp::ZERO, Duration::from_secs(1));
+    let challenging = &Phase::Challenging { challenge, has_counted: false };
 
     let owner = Situation {
         now: Timestamp::from_millis(3999),
