@@ -12,41 +12,24 @@ async fn visit_on(world: &World, member: usize) -> u32 {
 }
 
 #[test]
-fn member_that_stalls_through_a_deploy_resets_no_room() {
-    for seed in seeds_or(3) {
+fn member_that_misses_a_deploy_resets_no_room() {
+    let stalls = seeds_or(3).map(|seed| (seed, Action::Stall, 10 * SECOND));
+    for (seed, action, interval) in stalls.chain([(1, Action::Disconnect, 15 * SECOND)]) {
         run_once(World::builder(), seed, async |world| {
             let client = world.start(3, kinds()).await;
             sleep(2 * SECOND).await;
-            world.inject(Fault::new(Action::Stall, 0, 40 * SECOND));
+            world.inject(Fault::new(action, 0, 3 * interval + 10 * SECOND));
             for member in 1..3 {
-                sleep(10 * SECOND).await;
+                sleep(interval).await;
                 world.inject(Fault::new(Action::Restart, member, SECOND));
             }
-            sleep(10 * SECOND).await;
+            sleep(interval).await;
             assert_eq!(visit(&client).await, [1; GRAINS]);
             world.await_recovery().await;
             sleep(10 * SECOND).await;
-            assert_eq!(visit(&client).await, [2; GRAINS], "seed {seed}");
+            assert_eq!(visit(&client).await, [2; GRAINS], "{action:?}, seed {seed}");
         });
     }
-}
-
-#[test]
-fn member_that_is_cut_off_in_a_deploy_resets_no_room() {
-    run_once(World::builder(), 1, async |world| {
-        let client = world.start(3, kinds()).await;
-        sleep(2 * SECOND).await;
-        world.inject(Fault::new(Action::Disconnect, 0, 55 * SECOND));
-        for member in 1..3 {
-            sleep(15 * SECOND).await;
-            world.inject(Fault::new(Action::Restart, member, SECOND));
-        }
-        sleep(15 * SECOND).await;
-        assert_eq!(visit(&client).await, [1; GRAINS]);
-        world.await_recovery().await;
-        sleep(10 * SECOND).await;
-        assert_eq!(visit(&client).await, [2; GRAINS]);
-    });
 }
 
 #[test]
