@@ -15,8 +15,8 @@ pub(super) enum Phase {
     /// The member waits for the owners to answer this challenge.
     Challenging {
         challenge: Challenge,
-        /// One of the record's conflicts is that of the member's cluster. It is void if the owners do not answer.
-        has_counted: bool,
+        /// Its author was in the member's cluster when the member first read it.
+        is_own: bool,
     },
     /// The member's cluster owns the backend.
     Owning,

@@ -319,7 +319,8 @@ impl Ownership {
     /// Conflicts are counted per generation, so `own` gets none of the stored ones.
     fn start_generation(&mut self, own: &mut Owners, stored: &Owners) {
         own.generation = self.rng.random_range(FIRST_GENERATION + 1..=u64::MAX);
-        let has_counted = matches!(self.phase, Phase::Challenging { has_counted: true, .. });
+        // A serving cluster counts a conflict in case the owners are alive, but they have not answered.
+        let has_counted = stored.is_challenge_counted && matches!(self.phase, Phase::Challenging { is_own: true, .. });
         if stored.serving_conflicts() <= u64::from(has_counted) {
             own.spared_generation = stored.generation;
         }
@@ -395,6 +396,7 @@ impl Ownership {
         if !self.is_starting() || self.outlives_refusal(topology) {
             challenge.count_conflict(self.has_only_stalled());
         }
+        challenge.is_challenge_counted = challenge.serving_conflicts() > stored.serving_conflicts();
         // Owners that have evicted this member have served beside it, even if they do not answer.
         if self.phase == Phase::Owning && stored.omits(self.config.me) {
             challenge.count_conflict(false);
@@ -412,11 +414,13 @@ impl Ownership {
         poll: Poll,
         out: &mut OwnershipOut,
     ) {
-        let is_counted = stored.is_challenged_from(environment.topology) && stored.serving_conflicts() > 0;
+        let is_own = stored.is_challenged_from(environment.topology);
+        let is_counted = is_own && stored.is_challenge_counted;
         if is_counted || self.is_starting() || self.has_only_stalled() {
             self.await_answer(environment, stored);
         } else {
             stored.count_conflict(false);
+            stored.is_challenge_counted |= is_own;
             self.write_challenge(version, stored, poll, out);
         }
     }
@@ -429,14 +433,10 @@ impl Ownership {
 
     fn await_answer(&mut self, environment: Environment<'_>, record: Owners) {
         // The author may leave the topology before the challenge expires.
-        let has_counted = if record.challenged_by == self.config.me.to_string() {
-            self.service == Service::Serving
-        } else {
-            record.is_challenged_from(environment.topology)
-        };
+        let is_own = record.is_challenged_from(environment.topology);
         let poll_interval = record.poll_interval(self.config.poll_interval);
         let challenge = Challenge::new(record.challenged_by, environment.now, poll_interval);
-        self.phase = Phase::Challenging { challenge, has_counted };
+        self.phase = Phase::Challenging { challenge, is_own };
         // This side of a partition may continue, whatever the answer.
         if self.config.allows_split_brain && self.is_paused() {
             self.service = Service::Serving;

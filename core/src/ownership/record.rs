@@ -58,6 +58,9 @@ pub struct Owners {
     /// Otherwise zero.
     #[prost(fixed64, tag = "10")]
     pub spared_generation: u64,
+    /// Whether the challenger's cluster serves, and has counted one of the conflicts for the current challenge.
+    #[prost(bool, tag = "11")]
+    pub is_challenge_counted: bool,
 }
 
 /// A member in [`Owners`].
@@ -174,9 +177,10 @@ mod tests {
             poll_milliseconds: 500,
             precautionary_conflicts: 1,
             spared_generation: 7,
+            is_challenge_counted: true,
             ..released.clone()
         };
-        let fields: [&[u8]; 11] = [
+        let fields: [&[u8]; 12] = [
             b"\x0a\x04shop",
             b"\x12\x12\x0a\x013\x12\x0d10.0.0.3:7711",
             b"\x12\x12\x0a\x014\x12\x0d10.0.0.4:7711",
@@ -188,6 +192,7 @@ mod tests {
             b"\x40\xf4\x03",
             b"\x48\x01",
             b"\x51\x07\0\0\0\0\0\0\0",
+            b"\x58\x01",
         ];
         for (owners, bytes) in [(released, fields[..5].concat()), (current, fields.concat())] {
             assert_eq!(owners.encode_to_vec(), bytes);

@@ -277,14 +277,15 @@ fn shared_challenge_shows_a_second_serving_cluster() {
 }
 
 #[test]
-fn challenge_of_a_peer_that_exits_is_no_evidence() {
+fn only_a_peers_own_conflict_is_void_even_if_it_exits() {
     let member_with = |id| Member::new(MemberId::new(id), "a:1", []);
     let staying = Topology::new(TopologyVersion::new(1), vec![member_with(5), member_with(6)], Vec::new());
     let leaving = topology(5).with_leaving(vec![member_with(6)]);
-    for with_peer in [staying, leaving] {
+    for (with_peer, is_challenge_counted) in [(&staying, true), (&leaving, true), (&staying, false)] {
         let challenged_by = MemberId::new(6).to_string();
-        let mut member = Fixture::unstarted(Owners { challenged_by, conflicts: 1, ..record_of(3, 7) });
-        member.topology = with_peer;
+        let record = Owners { challenged_by, conflicts: 1, is_challenge_counted, ..record_of(3, 7) };
+        let mut member = Fixture::unstarted(record);
+        member.topology = with_peer.clone();
         member.is_down = true;
         member.tick(0);
         member.handle(0, Input::Inherited(Some(7)));
@@ -292,7 +293,8 @@ fn challenge_of_a_peer_that_exits_is_no_evidence() {
         member.tick(1);
         member.topology = topology(5);
         member.run(2..20);
-        assert_eq!((member.record.spared_generation, member.discards), (7, 0));
+        let expected = if is_challenge_counted { (7, 0) } else { (0, 1) };
+        assert_eq!((member.record.spared_generation, member.discards), expected);
     }
 }
 
