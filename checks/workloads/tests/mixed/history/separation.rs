@@ -120,10 +120,20 @@ impl History {
         let mut absent: BTreeSet<_> = failures().flat_map(hosts_of).collect();
         absent.extend(faults.iter().filter(|fault| has_witness && cuts_database(fault)).flat_map(hosts_of));
         absent.extend(self.changing_hosts(self.moment_at(first.at.time.saturating_sub(SETTLING_TIME))..period.end));
+        if !has_witness {
+            absent.extend(self.exiting_hosts(first.at..period.end));
+        }
         // The witness also evicts an unaffected member if its side is no larger than the other.
         let other_side: BTreeSet<_> = faults.iter().filter(|fault| divides(fault)).flat_map(hosts_of).collect();
         let may_lose = !has_witness || absent.contains(&host) || absent.len() + other_side.len() >= self.setup.members;
         may_lose && failures().map(silence).sum::<Duration>() >= MIN_SILENCE && 2 * absent.len() >= self.setup.members
+    }
+
+    /// The members that complete a shutdown during a period. It may have begun long before.
+    fn exiting_hosts(&self, period: Range<Moment>) -> Vec<Host> {
+        let exits = |process: &ProcessId| self.shutdown_of(*process).is_some_and(|it| period.contains(&it.end));
+        let hosts = self.processes_during(&period).filter(exits).map(|process| process.host);
+        hosts.filter(|host| *host != Host::Client).collect()
     }
 
     fn changing_hosts(&self, period: Range<Moment>) -> impl Iterator<Item = Host> {

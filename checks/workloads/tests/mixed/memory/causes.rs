@@ -99,7 +99,11 @@ impl End<'_> {
         }
         let is_overwritten = is_tracker && whole.has_other_writer() && self.history.has_conflict(&period);
         let cause = transit::cause(self.history, self.activation.grain, &period);
-        cause.or(is_overwritten.then_some(TransitCause::OtherWriter)).map(Cause::InTransit)
+        let cause = cause.or(is_overwritten.then_some(TransitCause::OtherWriter)).map(Cause::InTransit);
+        let is_taken_over = !is_tracker
+            && self.follows_a_start_in_an_outage()
+            && transit::is_discarded(self.history, self.activation.grain, &period);
+        cause.or(is_taken_over.then_some(Cause::Takeover))
     }
 
     fn own_commits(&self) -> impl Iterator<Item = OwnCommit<'_>> {

@@ -55,6 +55,15 @@ pub(super) fn cause(history: &History, grain: Grain, transit: &Range<Moment>) ->
     holders.into_iter().filter_map(|(process, end)| cause_on(history, process, &(transit.start..end))).min()
 }
 
+/// Whether the holder of a state drops it together with its activations. That alone excuses no loss.
+pub(super) fn is_discarded(history: &History, grain: Grain, transit: &Range<Moment>) -> bool {
+    let losses = reports(history, grain, transit, |kind| matches!(kind, ActivityKind::StateLost { .. }));
+    losses.into_iter().any(|(holder, at)| {
+        let mut events = history.events_of(holder).filter(|event| event.at.time == at.time);
+        events.any(|event| matches!(event.value, Event::Cluster(ClusterEvent::ActivationsDiscarded { .. })))
+    })
+}
+
 fn reports(
     history: &History,
     grain: Grain,
