@@ -4,14 +4,16 @@ use std::future::pending;
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, select_ok};
 use gristmill_core::Outbox;
 use gristmill_core::membership::Downing;
-use gristmill_core::ownership::{Config, Effect, Environment, Event, Input, Ownership, STORAGE_TIMEOUT};
+use gristmill_core::ownership::{
+    CHALLENGE_POLLS, Config, Effect, Environment, Event, Input, Ownership, STORAGE_TIMEOUT,
+};
 use gristmill_core::topology::Topology;
 use gristmill_messages::logging;
 use gristmill_storage::StorageError;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::comparison::{BackendComparison, compare};
 use super::generation::ask_for_generation;
@@ -153,10 +155,18 @@ impl OwnershipDriver {
         Ok(())
     }
 
+    /// A witness keeps a second cluster out without a challenge, and a reserved connection has its own hedge.
+    fn needs_hedge(&self) -> bool {
+        !self.machine.is_starting() && !self.node.witness.is_in_charge() && !self.storage.has_reserved_connection()
+    }
+
     fn perform(&mut self, effect: Effect) {
         let node = Arc::clone(&self.node);
         let storage = self.storage.clone();
         match effect {
+            Effect::Read if self.needs_hedge() => {
+                self.operation = hedged_read(node, storage).boxed();
+            }
             Effect::Read => {
                 self.operation = read(node, storage, self.machine.is_starting().then_some(self.compare_until)).boxed();
             }
@@ -190,6 +200,22 @@ async fn tick(node: &Node, due: Instant) {
             () = sleep_until(due) => true,
             () = node.witness.next_read() => Instant::now() + interval >= due,
         };
+    }
+}
+
+/// Repeats an unanswered read at each poll interval, and returns the first answer. A challenge expires before the read
+/// times out, so one lost request would otherwise hand the backend to a second cluster.
+async fn hedged_read(node: Arc<Node>, storage: ControlStore) -> Result<Input, StorageRefusal> {
+    let storage = &storage;
+    let hedges = (1..CHALLENGE_POLLS).map(|polls| {
+        let delay = sleep(poll_interval(&node) * polls);
+        delay.then(move |()| owners::read(storage)).boxed()
+    });
+    let hedges = select_ok(hedges);
+    tokio::select! {
+        biased;
+        first = owners::read(storage) => Ok(first.map_or(Input::Failed, Input::Read)),
+        Ok((reading, _)) = hedges => Ok(Input::Read(reading)),
     }
 }
 

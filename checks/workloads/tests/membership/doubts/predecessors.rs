@@ -51,6 +51,23 @@ fn member_that_pauses_through_a_takeover_resets_no_room() {
 }
 
 #[test]
+fn lost_read_of_the_owner_admits_no_second_cluster() {
+    run_once(World::builder().without_witness(), 1, async |world| {
+        world.start(2, kinds()).await;
+        sleep(2 * SECOND).await;
+        world.inject(Fault::new(Action::Partition, 0, 200 * SECOND));
+        world.inject(Fault::new(Action::Crash, 1, 20 * SECOND));
+        sleep(15 * SECOND).await;
+        // The other member keeps restarting, and challenges the owner each time.
+        for visits in 1..20 {
+            assert_eq!(visit_on(world, 0).await, visits);
+            world.inject(Fault::new(Action::LoseDatabase, 0, SECOND));
+            sleep(5 * SECOND).await;
+        }
+    });
+}
+
+#[test]
 fn cluster_that_has_served_unnoticed_is_no_predecessor() {
     run_once(World::builder().without_witness(), 1, async |world| {
         world.start(2, kinds()).await;
