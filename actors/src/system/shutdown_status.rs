@@ -45,11 +45,15 @@ pub(super) async fn find_stopping_peers(node: &Node, host: &Member, silent: Sile
     let has_grains = |kind: &KindName| !is_reserved_kind(kind.as_str()) || kind.as_str() == TOPIC_KIND;
     let shares_kinds = |peer: &Member| peer.kinds.intersection(&host.kinds).any(has_grains);
     peers.retain(|peer| peer.id != host.id && !peer.kinds.contains(DRAINED) && shares_kinds(peer));
-    let stops = |peer: Member| async move {
-        let status = ask(node, &peer, deadline).await;
-        status.map_or(silent == SilentHost::Stops, |status| status != ShutdownStatus::Staying).then_some(peer.id)
+    let answers = join_all(peers.iter().map(|peer| ask(node, peer, deadline))).await;
+    // If this member has stalled, a host may have failed since it answered.
+    let is_current = Instant::now() < deadline + SURVEY_TIMEOUT;
+    let stops = |answer| match answer {
+        Some(ShutdownStatus::Staying) if is_current => false,
+        Some(ShutdownStatus::Staying) | None => silent == SilentHost::Stops,
+        Some(_) => true,
     };
-    join_all(peers.into_iter().map(stops)).await.into_iter().flatten().collect()
+    peers.iter().zip(answers).filter_map(|(peer, answer)| stops(answer).then_some(peer.id)).collect()
 }
 
 pub(super) fn answer_shutdown_status(node: &Node, query: PeerRequest) {

@@ -42,6 +42,23 @@ fn concurrent_joins_reset_no_room() {
 }
 
 #[test]
+fn drain_trusts_no_answer_from_before_a_stall() {
+    run_once(World::builder().without_witness(), 1, async |world| {
+        world.start(3, kinds()).await;
+        sleep(2 * SECOND).await;
+        // Member 1 answers at once, and the command waits for member 0.
+        world.inject(Fault::new(Action::Stall, 0, 2 * SECOND));
+        let drain = world.spawn_on(2, async |context| context.operator("test").drain(context.id()).await);
+        sleep(SECOND / 5).await;
+        world.inject(Fault::new(Action::Stall, 2, SECOND));
+        world.inject(Fault::new(Action::Crash, 1, 60 * SECOND));
+        let result = drain.await.unwrap();
+        assert!(result.is_err(), "{result:?}");
+        assert!(!has_seen(world, |event| matches!(event, ClusterEvent::Ordered { .. })));
+    });
+}
+
+#[test]
 fn stall_during_an_outage_loses_nothing() {
     for (members, stall) in [(3, SECOND * 3 / 2), (3, 4 * SECOND), (1, 20 * SECOND)] {
         for builder in builders() {
