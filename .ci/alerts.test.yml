@@ -191,6 +191,8 @@ tests:
       - { series: 'gristmill_durable_calls_largest_backlog{job="good"}', values: 999+0x19 5000 999+0x19 }
       - { series: 'gristmill_topic_backlog_age_seconds{job="bad"}', values: 0+0x19 61+15x20 }
       - { series: 'gristmill_topic_backlog_age_seconds{job="good"}', values: 60+0x19 75 60+0x19 }
+      - { series: 'gristmill_unhosted_kinds{job="bad"}', values: 0+0x19 1+0x20 }
+      - { series: 'gristmill_unhosted_kinds{job="good"}', values: 0+0x40 }
       - { series: 'gristmill_durable_calls_refused{job="bad"}', values: 0+0x19 140+0x20 }
       - { series: 'gristmill_durable_calls_failing{job="bad"}', values: 0+0x19 1+0x20 }
       - { series: 'gristmill_durable_calls_count_age_seconds{job="bad"}', values: 15+15x40 }
@@ -214,6 +216,7 @@ tests:
           - { labels: '{job="bad", alertname="GristmillStorageConnectionsAreExhausted"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillGrainHasBacklog"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillTopicHasBacklog"}', value: 1 }
+          - { labels: '{job="bad", alertname="GristmillKindIsNotHosted"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillDurableCallsAreRefused"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillDurableCallsFail"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillDurableCallsAreNotCounted"}', value: 1 }
@@ -228,6 +231,7 @@ tests:
           - { labels: '{job="bad", alertname="GristmillStorageConnectionsAreExhausted"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillGrainHasBacklog"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillTopicHasBacklog"}', value: 1 }
+          - { labels: '{job="bad", alertname="GristmillKindIsNotHosted"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillDurableCallsAreRefused"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillDurableCallsFail"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillDurableCallsAreNotCounted"}', value: 1 }

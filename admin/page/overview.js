@@ -65,7 +65,8 @@ function problemAction(problem) {
   const { about, filter } = problem;
   if (filter) return callsAction(problem);
   const subject = subjectOfProblem(problem);
-  const label = about === 'kind' && problem.condition !== 'ticks_missed' ? 'See the errors' : `Inspect the ${about}`;
+  const hasErrors = about === 'kind' && !['ticks_missed', 'unhosted_kind'].includes(problem.condition);
+  const label = hasErrors ? 'See the errors' : `Inspect the ${about}`;
   return subject && tag('a.action', { href: `#${queryOf(subject)}` }, label);
 }
 

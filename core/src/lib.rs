@@ -41,6 +41,8 @@ pub mod topology;
 #[doc(hidden)]
 pub mod transaction;
 #[doc(hidden)]
+pub mod unhosted;
+#[doc(hidden)]
 pub mod wall_time;
 #[doc(hidden)]
 pub mod work;

@@ -147,6 +147,12 @@ groups:
         annotations:
           summary: "A message of a topic has waited for a subscriber for {{ $value | humanizeDuration }}"
 
+      - alert: GristmillKindIsNotHosted
+        expr: max by (job) (gristmill_unhosted_kinds) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "A kind has stored grains, but no member hosts it"
+
       - alert: GristmillDurableCallsFail
         expr: sum by (job) (gristmill_durable_calls_failing) > 0
         for: 1m

@@ -1,5 +1,6 @@
 //! The interface of a storage backend.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::future::ready;
 use std::ops::Range;
@@ -192,6 +193,12 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
                 }
             }
         })
+    }
+
+    /// Returns the kinds that have a record or a reminder, so that members can report those that none of them hosts.
+    /// Each member calls this twice a minute, so seek from one kind to the next instead of reading every grain.
+    fn stored_kinds(&self) -> StorageFuture<'_, BTreeSet<String>> {
+        Box::pin(ready(Err(StorageError::NoList)))
     }
 
     /// Returns the result of [`load`](Self::load) for each of the named grains of a kind, in the same order. A backend

@@ -2,6 +2,7 @@
 
 mod control;
 
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::ops::Range;
 use std::panic::AssertUnwindSafe;
@@ -151,6 +152,7 @@ impl Store {
         fn scan_index(scan: &IndexScan) -> Option<Rows>;
         fn due_reminders(now: u64, again: u64, limit: usize) -> Vec<(ClusterIdentity, Reminder)>;
         fn check_configuration() -> Vec<String>;
+        fn stored_kinds() -> BTreeSet<String>;
     }
 
     /// Like [`commit_and_locate`](Self::commit_and_locate) on behalf of `caller`, without a copy of the commit.

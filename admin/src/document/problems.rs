@@ -17,6 +17,7 @@ mod tests;
 mod timers;
 mod topics;
 mod unhandled;
+mod unhosted;
 mod unsaved;
 
 use std::cmp::Reverse;
@@ -47,6 +48,7 @@ impl Facts<'_> {
         all.extend(grains::failing_versions(self));
         all.extend(grains::stuck_methods(self));
         all.extend(jobs::problems(self));
+        all.extend(unhosted::problems(self));
         all.extend(calls::problems(self));
         all.extend(topics::problems(self));
         all.extend(unhandled::problems(self));

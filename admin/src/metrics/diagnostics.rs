@@ -28,6 +28,8 @@ pub(super) fn encode(out: &mut DescriptorEncoder<'_>, report: &NodeReport, metho
     let help = "Time since the durable calls in the slots of this member were last counted.";
     single(out, "durable_calls_count_age_seconds", Gauge, help, age(calls.at))?;
     topics(out, &calls.summary.topics)?;
+    let help = "Kinds that have stored grains, and have had no host for five minutes.";
+    single(out, "unhosted_kinds", Gauge, help, diagnostics.unhosted_kinds.len() as f64)?;
 
     let help = "Time for which this member has been short of CPU, and has shed calls.";
     single(out, "cpu_overload_seconds", Gauge, help, age(diagnostics.short_of_cpu_since))?;

@@ -129,11 +129,13 @@ pub(crate) fn errors(buffer: &mut TextBuffer, document: &Value) {
 fn next_commands(problem: &Value) -> impl Iterator<Item = String> {
     let calls = problem["filter"].is_object().then(|| format!("calls {}", shell::filter(&problem["filter"])));
     let grain = problem["see"].is_object().then(|| format!("grain {}", shell::grain(&problem["see"])));
+    let stored =
+        (problem["condition"] == "unhosted_kind").then(|| format!("grains {}", shell::quoted(&text(&problem["who"]))));
     let overview = match (problem["condition"].as_str(), problem["about"].as_str()) {
         (Some("hot_grain" | "stuck" | "ticks_missed"), _) => Some("top"),
         (Some("version_fails"), _) => Some("members"),
         (Some("withdrawn"), _) | (_, Some("storage")) => Some("storage"),
-        _ if calls.is_some() || grain.is_some() => None,
+        _ if calls.is_some() || grain.is_some() || stored.is_some() => None,
         (Some("dead" | "broken_link" | "last_member" | "isolated" | "handover" | "stalled" | "configuration"), _) => {
             Some("events")
         }
@@ -142,5 +144,5 @@ fn next_commands(problem: &Value) -> impl Iterator<Item = String> {
         }
         _ => Some("members"),
     };
-    [calls, grain, overview.map(str::to_owned)].into_iter().flatten()
+    [calls, grain, stored, overview.map(str::to_owned)].into_iter().flatten()
 }

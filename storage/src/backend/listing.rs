@@ -24,6 +24,12 @@ pub(super) const fn names(after: Option<&str>, order: Order) -> &'static str {
     }
 }
 
+/// The queries for [`GrainStorage::stored_kinds`]. Each takes the previous kind (or `""`), and seeks in a primary key.
+pub(super) const NEXT_KIND: [&str; 2] = [
+    "SELECT kind FROM gristmill_state WHERE kind > $1 ORDER BY kind LIMIT 1",
+    "SELECT kind FROM gristmill_reminders WHERE kind > $1 ORDER BY kind LIMIT 1",
+];
+
 pub(super) const COUNT_ROWS: &str = "SELECT count(*) AS count FROM gristmill_rows WHERE key >= $1 AND key < $2";
 
 pub(super) async fn count_rows(storage: &dyn GrainStorage, keys: Range<&[u8]>) -> Result<u64, StorageError> {

@@ -50,6 +50,7 @@ mod user_sql;
 mod warnings;
 mod worker_pool;
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::future::ready;
 use std::ops::Range;
@@ -769,6 +770,20 @@ impl GrainStorage for PostgresStorage {
             }
             let rows = self.database.read_and_lock(Scope::Local, RAISE, vec![number(at_least)]).await?;
             Ok(rows.first().map_or(0, |row| row.get::<_, i64>(0).cast_unsigned()))
+        })
+    }
+
+    fn stored_kinds(&self) -> StorageFuture<'_, BTreeSet<String>> {
+        Box::pin(async move {
+            let mut kinds = BTreeSet::new();
+            for query in listing::NEXT_KIND {
+                let mut last = String::new();
+                while let Some(row) = self.database.read(Scope::Shards, query, vec![text(&last)]).await?.pop() {
+                    last = row.get(0);
+                    kinds.insert(last.clone());
+                }
+            }
+            Ok(kinds)
         })
     }
 

@@ -336,6 +336,22 @@ impl GrainStorage for RedbStorage {
         })
     }
 
+    fn stored_kinds(&self) -> StorageFuture<'_, BTreeSet<String>> {
+        Box::pin(self.run(Access::Read, |Tables { state, reminders, .. }| {
+            let mut kinds = BTreeSet::new();
+            loop {
+                // Kinds contain no NUL character, so this one sorts immediately after the previous kind.
+                let start = kinds.last().map(|last| format!("{last}\0")).unwrap_or_default();
+                let record = state.range((start.as_str(), "")..)?.next().transpose()?;
+                let reminder = reminders.range((start.as_str(), "", "")..)?.next().transpose()?;
+                let of_record = record.map(|(key, _)| key.value().0.to_owned());
+                let of_reminder = reminder.map(|(key, _)| key.value().0.to_owned());
+                let Some(next) = of_record.into_iter().chain(of_reminder).min() else { return Ok(Ok(kinds)) };
+                kinds.insert(next);
+            }
+        }))
+    }
+
     fn grains<'a>(
         &'a self,
         after: Option<&'a ClusterIdentity>,

@@ -16,6 +16,7 @@ mod user_sql;
 mod wal;
 mod writer;
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -494,6 +495,21 @@ impl GrainStorage for SqliteStorage {
                 .await
                 .map(i64::cast_unsigned)
         })
+    }
+
+    fn stored_kinds(&self) -> StorageFuture<'_, BTreeSet<String>> {
+        Box::pin(self.read(|connection| {
+            let mut kinds = BTreeSet::new();
+            for query in listing::NEXT_KIND {
+                let mut next_kind = connection.prepare_cached(query)?;
+                let mut last = String::new();
+                while let Some(kind) = next_kind.query_row([&last], |row| row.get(0)).optional()? {
+                    last = kind;
+                    kinds.insert(last.clone());
+                }
+            }
+            Ok(kinds)
+        }))
     }
 
     fn grains<'a>(

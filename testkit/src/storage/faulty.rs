@@ -1,3 +1,4 @@
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -266,6 +267,10 @@ impl GrainStorage for FaultyStorage {
 
     fn appended(&self, at_least: u64) -> StorageFuture<'_, u64> {
         self.run(StorageOperation::Other { method: "appended" }, move |backend| backend.appended(at_least))
+    }
+
+    fn stored_kinds(&self) -> StorageFuture<'_, BTreeSet<String>> {
+        self.run(StorageOperation::Other { method: "stored_kinds" }, GrainStorage::stored_kinds)
     }
 
     fn grains<'a>(

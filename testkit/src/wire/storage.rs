@@ -1,3 +1,4 @@
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -60,6 +61,7 @@ impl GrainStorage for WiredStorage {
         fn count_rows(keys: Range<&'a [u8]>) -> u64;
         fn names(kind: &'a str, after: Option<&'a str>, order: Order, limit: usize) -> Vec<String>;
         fn count_names(kind: &'a str) -> u64;
+        fn stored_kinds() -> BTreeSet<String>;
         fn grains(after: Option<&'a ClusterIdentity>, limit: usize) -> Vec<ClusterIdentity>;
         fn reminders(grain: &'a ClusterIdentity) -> Vec<Reminder>;
         fn replace_reminder(grain: &'a ClusterIdentity, method: &'a str, old: Option<u64>, new: Option<Reminder>) -> ();

@@ -1,5 +1,6 @@
 //! The simulated database as a node sees it.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -116,6 +117,10 @@ impl GrainStorage for SimulatedStorage {
         let kind = kind.to_owned();
         let after = after.map(str::to_owned);
         self.request(Vec::new(), move |backend| complete(backend.names(&kind, after.as_deref(), order, limit)))
+    }
+
+    fn stored_kinds(&self) -> StorageFuture<'_, BTreeSet<String>> {
+        self.request(Vec::new(), |backend| complete(backend.stored_kinds()))
     }
 
     fn reminders<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Vec<Reminder>> {

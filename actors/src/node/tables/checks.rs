@@ -20,6 +20,7 @@ pub(crate) struct Checks {
     standing: Mutex<Standing>,
     has_checked_indexes: AtomicBool,
     storage_warnings: ArcSwap<Vec<String>>,
+    unhosted_kinds: Mutex<BTreeMap<String, u64>>,
     other_settings: ArcSwap<OtherSettings>,
     failed_arrivals: ArcSwapOption<FailedArrivals>,
 }
@@ -64,6 +65,15 @@ impl Checks {
     /// Returns the previous ones.
     pub(crate) fn replace_storage_warnings(&self, warnings: Arc<Vec<String>>) -> Arc<Vec<String>> {
         self.storage_warnings.swap(warnings)
+    }
+
+    /// The stored kinds that had lacked a host for too long at the last check, and since when.
+    pub(crate) fn unhosted_kinds(&self) -> BTreeMap<String, u64> {
+        lock(&self.unhosted_kinds).clone()
+    }
+
+    pub(crate) fn set_unhosted_kinds(&self, kinds: BTreeMap<String, u64>) {
+        *lock(&self.unhosted_kinds) = kinds;
     }
 
     pub(crate) fn other_settings(&self) -> Arc<OtherSettings> {

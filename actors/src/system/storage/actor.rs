@@ -14,6 +14,7 @@ use super::indexer::maintain_indexes;
 use super::owners;
 use super::ownership::{OwnershipDriver, StorageRefusal};
 use super::sweeper::sweep;
+use super::unhosted::watch_stored_kinds;
 use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::node::store::{ControlStore, Store};
@@ -96,6 +97,8 @@ impl Actor for StorageActor {
                 let indexer = maintain_indexes(Arc::clone(node), storage.clone());
                 hosting_tasks.spawn("index builder", indexer, &myself, report);
                 hosting_tasks.spawn("sweeper", sweep(cluster, storage.clone()), &myself, report);
+                let kinds = watch_stored_kinds(Arc::clone(node), storage.clone());
+                hosting_tasks.spawn("check of stored kinds", kinds, &myself, report);
             }
             StorageMessage::StopHosting => hosting_tasks.shutdown().await,
             StorageMessage::Release(released) => {

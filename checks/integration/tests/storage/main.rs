@@ -71,7 +71,26 @@ async fn suite(storage: Arc<dyn GrainStorage>) {
 /// The contract of a backend without transactions.
 async fn states_and_reminders(storage: Arc<dyn GrainStorage>) {
     check_state(Arc::clone(&storage)).await;
-    check_reminders(storage).await;
+    check_reminders(Arc::clone(&storage)).await;
+    kinds_are_listed_while_they_are_stored(&*storage).await;
+}
+
+async fn kinds_are_listed_while_they_are_stored(storage: &dyn GrainStorage) {
+    let before = storage.stored_kinds().await.unwrap();
+    let grains = [("lot", "a"), ("lot", "b"), ("lots", "a"), ("Lot", "a")].map(ClusterIdentity::from);
+    let reminded = ClusterIdentity::new("lot/ö", "a");
+    for grain in &grains {
+        storage.replace(grain, None, Some(record(1, b""))).await.unwrap();
+    }
+    storage.replace_reminder(&reminded, "ring", None, Some(reminder("ring", 1))).await.unwrap();
+    let added = &storage.stored_kinds().await.unwrap() - &before;
+    assert_eq!(Vec::from_iter(added), ["Lot", "lot", "lot/ö", "lots"]);
+
+    for grain in &grains {
+        storage.replace(grain, Some(1), None).await.unwrap();
+    }
+    storage.replace_reminder(&reminded, "ring", Some(1), None).await.unwrap();
+    assert_eq!(storage.stored_kinds().await, Ok(before));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -221,6 +221,12 @@ pub(crate) async fn eventually(world: &World, limit: Duration, what: &str, mut c
     }
 }
 
+/// Restarts the members with the next version or the previous one, and waits until they serve.
+pub(crate) async fn deploy(world: &World, action: Action) {
+    world.inject(Fault::new(action, 0, Duration::ZERO));
+    world.await_recovery().await;
+}
+
 /// Kills the calling member's process, which restarts at once.
 pub(crate) async fn crash<T>(world: &World) -> T {
     let Host::Member(member) = world.process().unwrap().host else { panic!("the test cannot crash") };

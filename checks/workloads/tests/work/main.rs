@@ -23,3 +23,4 @@ mod recovery;
 mod recurrence;
 mod refusals;
 mod retries;
+mod unhosted;

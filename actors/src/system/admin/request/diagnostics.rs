@@ -107,6 +107,9 @@ pub struct Diagnostics {
     /// The losses of the members that have recently left or died.
     #[prost(message, repeated, tag = "29")]
     pub departed_losses: Vec<MemberLoss>,
+    /// The stored kinds that no member has hosted for a while, and since when.
+    #[prost(btree_map = "string, uint64", tag = "30")]
+    pub unhosted_kinds: BTreeMap<String, u64>,
 }
 
 impl Diagnostics {
@@ -134,6 +137,8 @@ impl Diagnostics {
         let statistics = &node.telemetry.statistics;
         let durable_calls = lock(&telemetry.durable_calls).clone();
         let topology_since = lock(&statistics.views).back().map(|(since, _)| *since);
+        let mut unhosted_kinds = node.checks.unhosted_kinds();
+        unhosted_kinds.retain(|kind, _| !node.view.has_running_host(kind));
         Self {
             window: milliseconds(statistics.window()),
             methods: statistics.served.recent(),
@@ -164,6 +169,7 @@ impl Diagnostics {
             short_of_cpu_since: node.cpu.overloaded_since(),
             cpu_shed_calls: statistics.cpu_shed_calls.load(Ordering::Relaxed),
             departed_losses: telemetry.departed_losses(),
+            unhosted_kinds,
         }
     }
 }

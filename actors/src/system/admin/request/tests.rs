@@ -50,7 +50,7 @@ fn fields_keep_their_numbers() {
         fields::<Wanted>([3]),
         fields::<NodeReport>([21]),
         fields::<Activation>([6]),
-        fields::<internal::Diagnostics>(1..=29),
+        fields::<internal::Diagnostics>(1..=30),
         fields::<internal::MethodCalls>(1..=3),
         fields::<internal::HotGrain>(1..=2),
         fields::<internal::SlowCall>(1..=4),
