@@ -102,7 +102,7 @@ export function generate() {
       slowest: grains.map(grain => ({ ...grain, ms: 310, at: ago(20) })),
       running: [{ ...grains[3], step: HOSTILE, since: ago(8), ms: 8000 }],
     },
-    'history': { from: ago(59 * 60), kinds: Object.fromEntries(histories) },
+    'history': { from: ago(59 * 60), kinds: {}, work: Object.fromEntries(histories) },
     'events?fold=true': { events },
     'members/shop-1%3A7711/drain': { text: 'shop-1:7711 will hand over 10000 grains.', seconds: 1 },
     'grains/a%2Fb/c%2Fd': {

@@ -1,10 +1,12 @@
 // Charts of the last hour. All of them show the same minute, which the pointer, a touch or a slider selects.
 
+/** Behind a load balancer, an older node may answer, which has only the statistics of the callers. */
+const workOf = kind => kind.work ?? kind;
 const historyOf = kind => latest.history?.kinds.get(kind.name) ?? { calls: [], errors: [], p50: [], p99: [] };
 const minuteText = minute =>
   latest.history && new Date(Date.parse(latest.history.from) + minute * 60_000).toISOString().slice(11, 16);
 /** The current value of a field, or its value in the selected minute. */
-const metric = (kind, field) => (choice.minute === NOW ? kind[field] : historyOf(kind)[field][choice.minute]);
+const metric = (kind, field) => (choice.minute === NOW ? workOf(kind)[field] : historyOf(kind)[field][choice.minute]);
 
 // SVG paths for heights from 0 to 1, one unit wide per minute.
 const chartY = height => (30 - height * 30).toFixed(1);

@@ -3,17 +3,18 @@
 const kindFacts = kind => facts({
   'Grains': integer(kind.grains),
   'Hosts': integer(kind.hosts),
-  'Calls/s': rounded(kind.calls),
-  'Errors': errorShare(kind.errors),
-  'Latency p50': duration(kind.p50),
-  'Latency p99': duration(kind.p99),
+  'Calls/s': rounded(workOf(kind).calls),
+  'Errors': errorShare(workOf(kind).errors),
+  'Latency p50': duration(workOf(kind).p50),
+  'Latency p99': duration(workOf(kind).p99),
+  'Job steps/s': kind.steps > 0 && rounded(kind.steps),
   'Open streams': kind.streams > 0 && integer(kind.streams),
   'Ticks/s': kind.missed_ticks != null && rounded(kind.ticks),
   'Missed ticks': kind.missed_ticks != null && percent(kind.missed_ticks),
 });
 
-/** A kind without calls in the last hour has no charts in the table. */
-const trend = (kind, type, text) => (kind.calls > 0 || historyOf(kind).calls.some(Boolean)
+/** A kind without work in the last hour has no charts in the table. */
+const trend = (kind, type, text) => (workOf(kind).calls > 0 || historyOf(kind).calls.some(Boolean)
   ? tag('div.trend', tag('div', text), chart(kind, type, 'table')) : tag('div.trend.dim', tag('div', '–')));
 const latencies = kind =>
   [tag('span', dim('p99 '), duration(metric(kind, 'p99'))), ' ', dim('p50 ', duration(metric(kind, 'p50')))];
@@ -32,15 +33,15 @@ const KIND_COLUMNS = [{
   cell: kindSummary,
 }, {
   label: 'Calls/s',
-  rank: kind => kind.calls,
+  rank: kind => workOf(kind).calls,
   cell: kind => trend(kind, 'calls', rounded(metric(kind, 'calls'))),
 }, {
   label: 'Errors',
-  rank: kind => kind.errors,
+  rank: kind => workOf(kind).errors,
   cell: kind => trend(kind, 'errors', errorShare(metric(kind, 'errors'))),
 }, {
   label: 'Latency',
-  rank: kind => kind.p99,
+  rank: kind => workOf(kind).p99,
   cell: kind => trend(kind, 'latency', latencies(kind)),
 }];
 
@@ -65,7 +66,7 @@ function kindPane({ kind: name }) {
     stored,
     failuresView(kind.failures),
     part('Call outcomes', outcomes.length > 0 ? facts(Object.fromEntries(outcomes))
-      : tag('p.dim', 'No recent calls. Durable calls count only under Methods.')),
+      : tag('p.dim', 'No recent direct calls.')),
     part('History', tag('div.heading', minutePicker()),
       figure('calls', 'Calls/s', rounded(metric(kind, 'calls'))),
       figure('errors', 'Errors', errorShare(metric(kind, 'errors'))),

@@ -51,7 +51,7 @@ const pollHistory = poll(15_000, async () => {
   if (!latest.cluster) return;
   const history = await request('history').catch(() => null);
   // A Map, because a kind may be named `constructor`.
-  if (history) latest.history = { from: history.from, kinds: new Map(Object.entries(history.kinds)) };
+  if (history) latest.history = { from: history.from, kinds: new Map(Object.entries(history.work ?? history.kinds)) };
   draw();
 });
 

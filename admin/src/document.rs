@@ -14,6 +14,7 @@ mod members;
 mod problems;
 mod storage;
 mod value;
+mod work;
 
 use serde_json::{Value, json};
 

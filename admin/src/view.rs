@@ -43,6 +43,8 @@ pub(crate) struct ClusterView {
     pub(crate) events: Events,
     /// The calls of all nodes, keyed by the start of their minute.
     pub(crate) minutes: BTreeMap<u64, ByKind>,
+    /// The same for the calls and job steps that their grains have run.
+    pub(crate) served_minutes: BTreeMap<u64, ByKind>,
 }
 
 impl ClusterView {
@@ -134,6 +136,7 @@ impl ClusterView {
         let oldest = self.at.saturating_sub(61 * MINUTE);
         self.nodes.retain(|_, node| node.polled_at >= oldest);
         self.minutes.retain(|at, _| *at >= oldest);
+        self.served_minutes.retain(|at, _| *at >= oldest);
     }
 
     fn record(&mut self, response: PollResponse) {
@@ -151,6 +154,9 @@ impl ClusterView {
         }
         for NewCalls { minute, kind, calls } in delta.calls {
             *self.minutes.entry(minute).or_default().entry(kind).or_default() += &calls;
+        }
+        for NewCalls { minute, kind, calls } in delta.served {
+            *self.served_minutes.entry(minute).or_default().entry(kind).or_default() += &calls;
         }
     }
 

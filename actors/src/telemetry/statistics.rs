@@ -7,6 +7,7 @@ mod dropped;
 mod event_log;
 mod failures;
 mod histogram;
+mod history;
 mod links;
 mod live;
 mod memory;
@@ -155,7 +156,9 @@ impl Statistics {
     /// Detects stalls and rolls over the windows and the per-minute counts, until it is dropped.
     pub(crate) async fn run_timer(&self, log: &EventLog, storage: Option<&StorageMonitor>) {
         loop {
-            self.calls.end_minute(time_of_day());
+            let now = time_of_day();
+            self.calls.end_minute(now);
+            self.served.end_minute(now);
             let before = Instant::now();
             self.tick(before, storage);
             sleep(TICK).await;

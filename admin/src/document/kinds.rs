@@ -6,7 +6,8 @@ use gristmill::report::{CallCounts, Failure, Outcome, kinds};
 use serde_json::{Map, Value, json};
 
 use super::format::{Rate, error_rate, extended, failure, milliseconds, time};
-use crate::view::{ClusterView, MINUTE, NodeDiagnostics};
+use super::work::Work;
+use crate::view::{ByKind, ClusterView, MINUTE, NodeDiagnostics};
 
 /// The maximum number of errors listed per kind.
 const MAX_FAILURES: usize = 8;
@@ -20,6 +21,9 @@ pub(super) struct Kind<'a> {
     /// Calls per second.
     rate: f64,
     pub(super) calls: CallCounts,
+    /// The calls and job steps that its grains have run.
+    served: Rate,
+    step_rate: f64,
     methods: BTreeMap<&'a str, Rate>,
     streams: u64,
     /// Ticks that ran, per second.
@@ -35,7 +39,7 @@ pub(super) struct Kind<'a> {
 pub(super) fn all(view: &ClusterView) -> (Vec<Kind<'_>>, Kind<'_>) {
     let mut each = BTreeMap::<&str, Kind<'_>>::new();
     add_counts(&mut each, view);
-    add_streams_and_ticks(&mut each, view);
+    add_live_counts(&mut each, view);
     add_failures(&mut each, view);
 
     let hosts = view.topology.members().iter().filter(|member| kinds(member).next().is_some()).count();
@@ -46,6 +50,9 @@ pub(super) fn all(view: &ClusterView) -> (Vec<Kind<'_>>, Kind<'_>) {
         sum.grains += kind.grains;
         sum.rate += kind.rate;
         sum.calls += &kind.calls;
+        sum.served.calls += &kind.served.calls;
+        sum.served.per_second += kind.work().calls;
+        sum.step_rate += kind.step_rate;
         sum.streams += kind.streams;
         sum.tick_rate += kind.tick_rate;
         sum.missed_tick_rate += kind.missed_tick_rate;
@@ -73,16 +80,19 @@ fn add_counts<'a>(each: &mut BTreeMap<&'a str, Kind<'a>>, view: &'a ClusterView)
         for MethodCalls { kind, method, calls } in &diagnostics.methods {
             let kind = each.entry(kind).or_default();
             kind.methods.entry(method).or_default().add(diagnostics, calls);
+            kind.served.add(diagnostics, calls);
         }
     }
 }
 
-fn add_streams_and_ticks<'a>(each: &mut BTreeMap<&'a str, Kind<'a>>, view: &'a ClusterView) {
+fn add_live_counts<'a>(each: &mut BTreeMap<&'a str, Kind<'a>>, view: &'a ClusterView) {
     for NodeDiagnostics { name: member, diagnostics, .. } in view.diagnostics() {
         for counts in &diagnostics.live {
             // A drained member keeps the counters of kinds that no member may host any more.
             let Some(kind) = each.get_mut(counts.kind.as_str()) else { continue };
             kind.streams += counts.streams;
+            kind.served.add(diagnostics, &counts.recent_steps);
+            kind.step_rate += diagnostics.rate(counts.recent_steps.total());
             kind.tick_rate += diagnostics.rate(counts.recent_ticks.run);
             kind.missed_tick_rate += diagnostics.rate(counts.recent_ticks.missed);
         }
@@ -103,6 +113,10 @@ fn add_failures<'a>(each: &mut BTreeMap<&'a str, Kind<'a>>, view: &'a ClusterVie
 }
 
 impl Kind<'_> {
+    fn work(&self) -> Work {
+        Work::new(&self.calls, self.rate).max(Work::new(&self.served.calls, self.served.per_second))
+    }
+
     pub(super) fn json(&self, view: &ClusterView) -> Value {
         let mut methods = Vec::from_iter(&self.methods);
         methods.sort_by(|(_, one), (_, other)| other.per_second.total_cmp(&one.per_second));
@@ -117,6 +131,8 @@ impl Kind<'_> {
             "errors": error_rate(&self.calls),
             "p50": milliseconds(&self.calls, 0.5),
             "p99": milliseconds(&self.calls, 0.99),
+            "work": self.work(),
+            "steps": self.step_rate,
             "streams": self.streams,
             "ticks": self.tick_rate,
             "missed_ticks": (due_tick_rate > 0.0).then(|| self.missed_tick_rate / due_tick_rate),
@@ -130,19 +146,34 @@ impl Kind<'_> {
 /// The last 60 minutes of each kind, oldest first. The last minute is incomplete.
 pub(crate) fn history(view: &ClusterView) -> Value {
     let from = (view.at - view.at % MINUTE).saturating_sub(59 * MINUTE);
-    let series = |kind: &str| {
-        let none = CallCounts::default();
-        let minutes = (0..60).map(|minute| from + minute * MINUTE);
-        let minutes = minutes.map(|at| (at, view.minutes.get(&at).and_then(|calls| calls.get(kind)).unwrap_or(&none)));
-        let seconds = |at| view.at.saturating_sub(at).clamp(1_000, MINUTE) as f64 / 1e3;
-        json!({
-            "calls": minutes.clone().map(|(at, calls)| calls.total() as f64 / seconds(at)).collect::<Value>(),
-            "errors": minutes.clone().map(|(_, calls)| error_rate(calls)).collect::<Value>(),
-            "p50": minutes.clone().map(|(_, calls)| milliseconds(calls, 0.5)).collect::<Value>(),
-            "p99": minutes.clone().map(|(_, calls)| milliseconds(calls, 0.99)).collect::<Value>(),
-        })
+    let minutes = (0..60).map(|minute| from + minute * MINUTE);
+    let measure = |history: &BTreeMap<u64, ByKind>, kind: &str, at: u64| {
+        let seconds = view.at.saturating_sub(at).clamp(1_000, MINUTE) as f64 / 1e3;
+        let calls = history.get(&at).and_then(|calls| calls.get(kind));
+        calls.map(|calls| Work::new(calls, calls.total() as f64 / seconds)).unwrap_or_default()
     };
-    let kinds: BTreeSet<_> = view.minutes.values().flat_map(BTreeMap::keys).collect();
-    let kinds: Map<_, _> = kinds.into_iter().map(|kind| (kind.clone(), series(kind))).collect();
-    json!({ "at": time(view.at), "from": time(from), "kinds": kinds })
+
+    let called: BTreeSet<_> = view.minutes.values().flat_map(BTreeMap::keys).collect();
+    let served: BTreeSet<_> = view.served_minutes.values().flat_map(BTreeMap::keys).collect();
+    let mut kinds = Map::new();
+    let mut work = Map::new();
+    for &kind in called.union(&served) {
+        let at_callers = |at| measure(&view.minutes, kind, at);
+        if called.contains(kind) {
+            kinds.insert(kind.clone(), series(minutes.clone().map(at_callers)));
+        }
+        let all = minutes.clone().map(|at| at_callers(at).max(measure(&view.served_minutes, kind, at)));
+        work.insert(kind.clone(), series(all));
+    }
+    json!({ "at": time(view.at), "from": time(from), "kinds": kinds, "work": work })
+}
+
+fn series(minutes: impl Iterator<Item = Work>) -> Value {
+    let minutes = Vec::from_iter(minutes);
+    json!({
+        "calls": minutes.iter().map(|it| it.calls).collect::<Value>(),
+        "errors": minutes.iter().map(|it| it.errors).collect::<Value>(),
+        "p50": minutes.iter().map(|it| it.p50).collect::<Value>(),
+        "p99": minutes.iter().map(|it| it.p99).collect::<Value>(),
+    })
 }

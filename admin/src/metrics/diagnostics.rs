@@ -8,7 +8,7 @@ use std::time::Duration;
 use gristmill::report::internal::{
     AdmissionReport, Diagnostics, LiveCounts, MemoryReport, MethodCalls, StorageReport, TopicBacklog,
 };
-use gristmill::report::{NodeReport, Outcome};
+use gristmill::report::{CallCounts, NodeReport, Outcome};
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType::{Counter, Gauge, Histogram};
 
@@ -20,6 +20,7 @@ pub(super) fn encode(out: &mut DescriptorEncoder<'_>, report: &NodeReport, metho
     served(out, methods)?;
     grains(out, diagnostics)?;
     streams_and_ticks(out, diagnostics)?;
+    job_steps(out, diagnostics)?;
 
     let calls = &diagnostics.durable_calls;
     let largest = calls.summary.backlogs.iter().map(|backlog| backlog.count).max().unwrap_or_default();
@@ -67,9 +68,7 @@ fn topics(out: &mut DescriptorEncoder<'_>, backlogs: &[TopicBacklog]) -> fmt::Re
 fn served(out: &mut DescriptorEncoder<'_>, methods: &[MethodCalls]) -> fmt::Result {
     let mut counters = out.encode_descriptor("served_calls", "Calls that this member has run.", None, Counter)?;
     for MethodCalls { kind, method, calls } in methods {
-        let outcomes =
-            [("ok", calls.of(Outcome::Ok)), ("refused", calls.of(Outcome::Refused)), ("failed", calls.failures())];
-        for (outcome, count) in outcomes {
+        for (outcome, count) in outcomes(calls) {
             let labels = [("kind", &**kind), ("method", &**method), ("outcome", outcome)];
             counters.encode_family(&labels)?.encode_counter::<NoLabelSet, _, f64>(&count, None)?;
         }
@@ -83,6 +82,22 @@ fn served(out: &mut DescriptorEncoder<'_>, methods: &[MethodCalls]) -> fmt::Resu
         histogram(times.encode_family(&[("kind", &**kind), ("method", &**method)])?, calls, is_exported)?;
     }
     Ok(())
+}
+
+fn job_steps(out: &mut DescriptorEncoder<'_>, diagnostics: &Diagnostics) -> fmt::Result {
+    let help = "Steps that the jobs on this member have recorded, and the ends of their attempts.";
+    let mut counters = out.encode_descriptor("job_steps", help, None, Counter)?;
+    for LiveCounts { kind, total_steps, .. } in &diagnostics.live {
+        for (outcome, count) in outcomes(total_steps) {
+            let labels = [("kind", &**kind), ("outcome", outcome)];
+            counters.encode_family(&labels)?.encode_counter::<NoLabelSet, _, f64>(&count, None)?;
+        }
+    }
+    Ok(())
+}
+
+fn outcomes(calls: &CallCounts) -> [(&'static str, u64); 3] {
+    [("ok", calls.of(Outcome::Ok)), ("refused", calls.of(Outcome::Refused)), ("failed", calls.failures())]
 }
 
 fn grains(out: &mut DescriptorEncoder<'_>, diagnostics: &Diagnostics) -> fmt::Result {

@@ -31,6 +31,7 @@ pub(crate) struct Node {
     last_note: u64,
     /// The counts already seen for the latest minute, which may have been incomplete.
     last_minute: Minute,
+    last_served_minute: Minute,
 }
 
 /// Since when a node has not responded, and the latest error.
@@ -53,6 +54,7 @@ pub(crate) struct NodeDiagnostics<'a> {
 pub(super) struct ReportDelta {
     pub(super) notes: Vec<Note>,
     pub(super) calls: Vec<NewCalls>,
+    pub(super) served: Vec<NewCalls>,
 }
 
 pub(super) struct NewCalls {
@@ -82,7 +84,9 @@ impl Node {
     }
 
     pub(super) fn wanted(&self) -> Wanted {
-        Wanted::default().notes_after(self.last_note).minutes_from(self.last_minute.at).diagnostics()
+        // A node ends the minutes of both histories together.
+        let incomplete = self.last_minute.at.max(self.last_served_minute.at);
+        Wanted::default().notes_after(self.last_note).minutes_from(incomplete).diagnostics()
     }
 
     pub(super) fn update(&mut self, response: Result<NodeReport, ReportError>, now: u64) -> ReportDelta {
@@ -99,6 +103,7 @@ impl Node {
 
         let notes = take(&mut report.notes);
         let minutes = take(&mut report.minutes);
+        let served_minutes = report.diagnostics.as_mut().map(|it| take(&mut it.served_minutes)).unwrap_or_default();
         let has_restarted = self.report.at > 0 && self.report.run != report.run;
         if has_restarted || report.at.abs_diff(self.report.at) > STALE_AFTER {
             self.baseline = report.clone();
@@ -114,26 +119,29 @@ impl Node {
             // everything.
             self.last_note = 0;
             self.last_minute = Minute::default();
+            self.last_served_minute = Minute::default();
             return ReportDelta::default();
         }
         if let Some(note) = notes.last() {
             self.last_note = note.number;
         }
-        ReportDelta { notes, calls: self.new_calls(minutes) }
+        let calls = new_calls(&mut self.last_minute, minutes);
+        let served = new_calls(&mut self.last_served_minute, served_minutes);
+        ReportDelta { notes, calls, served }
     }
+}
 
-    /// Returns the calls that no earlier report has counted.
-    fn new_calls(&mut self, minutes: Vec<Minute>) -> Vec<NewCalls> {
-        let mut new = Vec::new();
-        for minute in minutes {
-            let counted = if minute.at == self.last_minute.at { &self.last_minute.calls } else { &ByKind::new() };
-            for (kind, calls) in since(&minute.calls, counted) {
-                new.push(NewCalls { minute: minute.at, kind, calls });
-            }
-            self.last_minute = minute;
+/// Returns the calls that no earlier report has counted, and advances `last`.
+fn new_calls(last: &mut Minute, minutes: Vec<Minute>) -> Vec<NewCalls> {
+    let mut new = Vec::new();
+    for minute in minutes {
+        let counted = if minute.at == last.at { &last.calls } else { &ByKind::new() };
+        for (kind, calls) in since(&minute.calls, counted) {
+            new.push(NewCalls { minute: minute.at, kind, calls });
         }
-        new
+        *last = minute;
     }
+    new
 }
 
 fn since(now: &ByKind, earlier: &ByKind) -> ByKind {

@@ -59,9 +59,11 @@ fn kinds(buffer: &mut TextBuffer, cluster: &Value) {
         [Left("KIND"), Right("HOSTS"), Right("GRAINS"), Right("CALLS/S"), Right("ERRORS"), Right("P50"), Right("P99")];
     let row = |kind: &Value| {
         let [name, hosts, grains] = texts(kind, ["name", "hosts", "grains"]);
-        let p50 = milliseconds(&kind["p50"]);
-        let p99 = milliseconds(&kind["p99"]);
-        (Plain, [name, hosts, grains, rate(&kind["calls"]), percent(&kind["errors"]), p50, p99])
+        // An older node has only the statistics of the callers.
+        let work = kind.get("work").unwrap_or(kind);
+        let p50 = milliseconds(&work["p50"]);
+        let p99 = milliseconds(&work["p99"]);
+        (Plain, [name, hosts, grains, rate(&work["calls"]), percent(&work["errors"]), p50, p99])
     };
     buffer.table(columns, list(&cluster["kinds"]).iter().map(row));
 }

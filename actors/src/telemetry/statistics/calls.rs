@@ -1,10 +1,10 @@
 //! Lock-free call counters by kind. Each kind has a permanent slot, whose counters are sharded by thread.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::hash::BuildHasher as _;
+use std::sync::OnceLock;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use fnv::FnvBuildHasher;
@@ -13,9 +13,9 @@ use gristmill_messages::ClusterIdentity;
 use crate::call::outcome::Outcome;
 use crate::call::reserved::is_reserved_kind;
 use crate::runtime::sharded::Sharded;
-use crate::runtime::sync::lock;
 use crate::telemetry::statistics::histogram::AtomicCounts;
-use crate::telemetry::statistics::{CallCounts, Minute, push_bounded};
+use crate::telemetry::statistics::history::History;
+use crate::telemetry::statistics::{CallCounts, Minute};
 
 /// Twice the maximum number of kinds on a member. Further kinds are not counted.
 const SLOTS: usize = 2_048;
@@ -23,14 +23,11 @@ const SLOTS: usize = 2_048;
 /// The label for all kinds that no member hosts. Their names may be untrusted input, and must not fill the slots.
 const UNKNOWN: &str = "(unknown)";
 
-const MINUTE: u64 = 60_000;
-const HISTORY_MINUTES: usize = 60;
-
 #[derive(Debug)]
 pub(crate) struct Calls {
     /// A hash table with linear probing.
     slots: Box<[OnceLock<Box<KindCounters>>]>,
-    history: Mutex<History>,
+    history: History,
 }
 
 /// The counters of one kind.
@@ -40,16 +37,9 @@ pub(crate) struct KindCounters {
     shards: Sharded<AtomicCounts>,
 }
 
-#[derive(Debug, Default)]
-struct History {
-    /// The current minute, with the totals at its start.
-    begun: Minute,
-    ended: VecDeque<Minute>,
-}
-
 impl Default for Calls {
     fn default() -> Self {
-        Self { slots: (0..SLOTS).map(|_| OnceLock::new()).collect(), history: Mutex::default() }
+        Self { slots: (0..SLOTS).map(|_| OnceLock::new()).collect(), history: History::default() }
     }
 }
 
@@ -90,32 +80,12 @@ impl Calls {
         slots.map(|slot| (slot.kind.to_string(), AtomicCounts::sum(slot.shards.iter()))).collect()
     }
 
-    /// Takes a snapshot of the counters if a new minute has begun.
     pub(super) fn end_minute(&self, now: u64) {
-        let mut history = lock(&self.history);
-        let at = now - now % MINUTE;
-        if history.begun.at != at {
-            let calls = self.totals();
-            let ended = history.running(&calls);
-            push_bounded(&mut history.ended, HISTORY_MINUTES, ended);
-            history.begun = Minute { at, calls };
-        }
+        self.history.end_minute(now, || self.totals());
     }
 
-    /// Returns the minutes that began at `from` or later and had calls. The last one may be incomplete.
     pub(crate) fn minutes_from(&self, from: u64) -> Vec<Minute> {
-        let history = lock(&self.history);
-        let running = history.running(&self.totals());
-        history.ended.iter().chain([&running]).filter(|it| it.at >= from && !it.calls.is_empty()).cloned().collect()
-    }
-}
-
-impl History {
-    fn running(&self, totals: &BTreeMap<String, CallCounts>) -> Minute {
-        let none = CallCounts::default();
-        let calls =
-            totals.iter().map(|(kind, all)| (kind.clone(), all.since(self.begun.calls.get(kind).unwrap_or(&none))));
-        Minute { at: self.begun.at, calls: calls.filter(|(_, calls)| calls.total() > 0).collect() }
+        self.history.minutes_from(from, || self.totals())
     }
 }
 
@@ -134,6 +104,7 @@ impl KindCounters {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::telemetry::statistics::history::MINUTE;
 
     fn call(calls: &Calls, kind: &str, milliseconds: u64) {
         let counters = calls

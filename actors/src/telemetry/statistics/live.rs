@@ -1,12 +1,15 @@
-//! The open streams of a kind, and the ticks of its typed timers.
+//! The open streams of a kind, the ticks of its typed timers, and the steps of its jobs.
 
 use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::histogram::{self, AtomicCounts, CallCounts};
+#[cfg(feature = "serde")]
+use crate::call::outcome::Outcome;
 use crate::runtime::sync::lock;
 
-/// The streams and ticks of a kind on one member.
+/// The streams, ticks and job steps of a kind on one member.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct LiveCounts {
     /// The kind.
@@ -21,6 +24,12 @@ pub struct LiveCounts {
     /// Those in the window of the report.
     #[prost(message, required, tag = "4")]
     pub recent_ticks: TickCounts,
+    /// The recorded steps of jobs, and the ends of their attempts, since the process started. None is timed.
+    #[prost(message, required, tag = "5")]
+    pub total_steps: CallCounts,
+    /// Those in the window of the report.
+    #[prost(message, required, tag = "6")]
+    pub recent_steps: CallCounts,
 }
 
 /// The ticks that were due.
@@ -40,6 +49,8 @@ pub(crate) struct LiveCounters {
     run_ticks: AtomicU64,
     missed_ticks: AtomicU64,
     window_starts: Mutex<WindowStarts>,
+    steps: AtomicCounts,
+    step_windows: Mutex<histogram::WindowStarts>,
 }
 
 /// The totals when the last two windows began.
@@ -64,8 +75,18 @@ impl LiveCounters {
         self.missed_ticks.fetch_add(missed, Relaxed);
     }
 
+    #[cfg(feature = "serde")]
+    pub(crate) fn add_step(&self, outcome: Outcome) {
+        self.steps.count(outcome);
+    }
+
+    pub(super) fn total_steps(&self) -> CallCounts {
+        AtomicCounts::sum([&self.steps])
+    }
+
     /// Begins a window.
     pub(super) fn rotate(&self) {
+        lock(&self.step_windows).rotate(self.total_steps());
         let mut starts = lock(&self.window_starts);
         *starts = WindowStarts { previous: starts.current, current: self.total_ticks() };
     }
@@ -74,7 +95,16 @@ impl LiveCounters {
         let start = lock(&self.window_starts).previous;
         let total_ticks = self.total_ticks();
         let recent_ticks = TickCounts { run: total_ticks.run - start.run, missed: total_ticks.missed - start.missed };
-        LiveCounts { kind: kind.into(), streams: self.streams.load(Relaxed), total_ticks, recent_ticks }
+        let total_steps = self.total_steps();
+        let recent_steps = lock(&self.step_windows).recent(&total_steps);
+        LiveCounts {
+            kind: kind.into(),
+            streams: self.streams.load(Relaxed),
+            total_ticks,
+            recent_ticks,
+            total_steps,
+            recent_steps,
+        }
     }
 
     fn total_ticks(&self) -> TickCounts {

@@ -4,6 +4,7 @@
 //! only a sample of its calls timed and attributed to their grains. Failures, and calls that outlast a tick of the
 //! node's timer, are always in the sample.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -14,7 +15,8 @@ use gristmill_messages::ClusterIdentity;
 use smol_str::SmolStr;
 use tokio::time::Instant;
 
-use super::histogram::{AtomicCounts, CallCounts, WindowStarts};
+use super::histogram::{AtomicCounts, CallCounts, Minute, WindowStarts};
+use super::history::History;
 use super::live::{LiveCounters, LiveCounts};
 use super::top::{HotGrain, SlowCall, TopGrains};
 use crate::call::outcome::Outcome;
@@ -45,6 +47,7 @@ pub(crate) struct Served {
     /// Filled from the front.
     kinds: Box<[OnceLock<Box<KindCounters>>]>,
     ticks: AtomicU32,
+    history: History,
 }
 
 /// The position of a kind's counters.
@@ -97,7 +100,11 @@ pub struct MethodCalls {
 
 impl Default for Served {
     fn default() -> Self {
-        Self { kinds: (0..Topology::MAX_KINDS).map(|_| OnceLock::new()).collect(), ticks: AtomicU32::new(0) }
+        Self {
+            kinds: (0..Topology::MAX_KINDS).map(|_| OnceLock::new()).collect(),
+            ticks: AtomicU32::new(0),
+            history: History::default(),
+        }
     }
 }
 
@@ -198,6 +205,27 @@ impl Served {
 
     pub(crate) fn live_counts(&self) -> Vec<LiveCounts> {
         self.kinds().map(|kind| kind.live.report(&kind.kind)).collect()
+    }
+
+    pub(super) fn end_minute(&self, now: u64) {
+        self.history.end_minute(now, || self.totals_by_kind());
+    }
+
+    /// The calls and job steps of each kind.
+    pub(crate) fn minutes_from(&self, from: u64) -> Vec<Minute> {
+        self.history.minutes_from(from, || self.totals_by_kind())
+    }
+
+    fn totals_by_kind(&self) -> BTreeMap<String, CallCounts> {
+        let mut totals = BTreeMap::new();
+        for kind in self.kinds() {
+            let mut sum = kind.live.total_steps();
+            for method in kind.methods() {
+                sum += &method.totals();
+            }
+            totals.insert(kind.kind.to_string(), sum);
+        }
+        totals
     }
 
     fn kinds(&self) -> impl Iterator<Item = &KindCounters> {

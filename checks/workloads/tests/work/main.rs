@@ -23,4 +23,5 @@ mod recovery;
 mod recurrence;
 mod refusals;
 mod retries;
+mod statistics;
 mod unhosted;

@@ -80,7 +80,7 @@ pub(super) async fn attempt(
         if Box::pin(ending.prepare(&end)).await.is_break() {
             return;
         }
-        record_failure(&activation.context, &call.method, &end);
+        record_end(&activation.context, &call.method, &end);
         run.request(end, None).await;
     });
     let function = pin!(recovery::guard(&activation, &run, suspicion, function));
@@ -109,14 +109,22 @@ pub(super) fn call_context(
     Box::new(Running { origin, span, job, job_depth, ..Running::new(Arc::clone(identity), cluster.id()) })
 }
 
-/// Records the error with which an attempt ends, if there is one.
-fn record_failure(context: &GrainContext, method: &str, end: &Request) {
+/// Counts the end of an attempt, and records its error if there is one.
+fn record_end(context: &GrainContext, method: &str, end: &Request) {
     let (outcome, error) = match end {
         Request::Failed(error) => (Outcome::Failed, error),
         Request::Rejected(error) => (Outcome::Refused, error),
+        Request::Returned(()) => return count_step(context, Outcome::Ok),
         _ => return,
     };
     Running::with_span(|span: Option<&CallSpan>| context.record_error(method, span, outcome, error));
+    count_step(context, outcome);
+}
+
+fn count_step(context: &GrainContext, outcome: Outcome) {
+    if let Some(counters) = context.cluster.original_node().telemetry.statistics.served.live(context.counters) {
+        counters.add_step(outcome);
+    }
 }
 
 /// Returns how the attempt has ended, or `None` if another one has to continue.
@@ -244,6 +252,7 @@ async fn send_requests(activation: &Activation, run: &Run, queue: UnboundedRecei
                 if let Some(Request::Record(step) | Request::Update(step)) = &message.request {
                     run.recorded(step, position.steps);
                     run.reach(Milestone::Recorded);
+                    count_step(&activation.context, Outcome::Ok);
                 } else if message.request == Some(Request::Recovered(())) {
                     run.lock().position.failures = 0;
                 }

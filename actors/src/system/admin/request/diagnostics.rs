@@ -12,8 +12,8 @@ use crate::telemetry::CountedCalls;
 use crate::telemetry::incidents::Increase;
 use crate::telemetry::losses::{LossMetric, MemberLoss};
 use crate::telemetry::statistics::{
-    AdmissionReport, BrokenLink, Failure, HotGrain, LiveCounts, MemoryReport, MethodCalls, RunningCall, SlowCall,
-    StorageReport, Withdrawal,
+    AdmissionReport, BrokenLink, Failure, HotGrain, LiveCounts, MemoryReport, MethodCalls, Minute, RunningCall,
+    SlowCall, StorageReport, Withdrawal,
 };
 
 /// A node's methods, grains, storage backend and durable calls. The node keeps the windows and the start of each
@@ -110,6 +110,9 @@ pub struct Diagnostics {
     /// The stored kinds that no member has hosted for a while, and since when.
     #[prost(btree_map = "string, uint64", tag = "30")]
     pub unhosted_kinds: BTreeMap<String, u64>,
+    /// The calls and job steps that its grains have run, in the minutes that were requested.
+    #[prost(message, repeated, tag = "31")]
+    pub served_minutes: Vec<Minute>,
 }
 
 impl Diagnostics {
@@ -132,7 +135,7 @@ impl Diagnostics {
         }
     }
 
-    pub(super) fn of(node: &Node) -> Self {
+    pub(super) fn of(node: &Node, from_minute: Option<u64>) -> Self {
         let telemetry = &node.telemetry;
         let statistics = &node.telemetry.statistics;
         let durable_calls = lock(&telemetry.durable_calls).clone();
@@ -170,6 +173,7 @@ impl Diagnostics {
             cpu_shed_calls: statistics.cpu_shed_calls.load(Ordering::Relaxed),
             departed_losses: telemetry.departed_losses(),
             unhosted_kinds,
+            served_minutes: from_minute.map(|from| statistics.served.minutes_from(from)).unwrap_or_default(),
         }
     }
 }

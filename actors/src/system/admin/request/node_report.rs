@@ -199,7 +199,7 @@ pub(crate) async fn report(node: &Arc<Node>, wanted: Wanted) -> NodeReport {
         notes: wanted.after_note.map(|after| node.telemetry.events.log.after(after)).unwrap_or_default(),
         sightings,
         cut_off: statistics.cut_off.load(Ordering::Relaxed),
-        diagnostics: wanted.diagnostics.then(|| Box::new(Diagnostics::of(node))),
+        diagnostics: wanted.diagnostics.then(|| Box::new(Diagnostics::of(node, wanted.from_minute))),
         clients: node.peers.clients().iter().map(MemberId::to_string).collect(),
     }
 }
