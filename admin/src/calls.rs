@@ -8,7 +8,7 @@ use axum::body::Bytes;
 use axum::{Extension, Json};
 use gristmill::monitoring::Operation;
 use gristmill::report::internal::{
-    self, CallCommand, CallQuery, Filter, InspectError, Inspector, Item, Refusal, Status, hex, wall_clock,
+    self, CallCommand, CallQuery, Changed, Filter, InspectError, Inspector, Item, Refusal, Status, hex, wall_clock,
 };
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -106,11 +106,7 @@ struct Matches {
 }
 
 impl Matches {
-    fn add(&mut self, item: Item, action: Action) {
-        let checked = match action {
-            Action::Retry => item.check_retry(),
-            Action::Discard => item.check_discard(),
-        };
+    fn add(&mut self, item: Item, checked: Result<(), Refusal>) {
         if let Err(refusal) = checked {
             self.refusal = Some(refusal);
             return;
@@ -142,7 +138,11 @@ async fn count_matches(
         let page = inspector.calls(CallQuery { filter: filter.clone(), after, limit, with_data }).await?;
 
         for item in page.items {
-            matches.add(item, action);
+            let checked = match action {
+                Action::Retry => item.check_retry(),
+                Action::Discard => inspector.check_discard(filter, &item),
+            };
+            matches.add(item, checked);
         }
         next = page.next;
     }
@@ -165,7 +165,7 @@ pub(crate) async fn execute(
 
     internal::record_command(&context, action.operation(describe(&filter, None)), &user.name, &options.why);
     detached(async move {
-        let Progress { count, skipped, refusal, error } =
+        let Changed { count, skipped, refusal, remarks, error, .. } =
             change_all(&Inspector(context.clone()), &filter, action).await;
         let done = format!("{} {}", action.past_participle(), describe(&filter, Some(count)));
         let why = error.as_ref().map(ToString::to_string);
@@ -177,7 +177,11 @@ pub(crate) async fn execute(
             Some(refusal) if skipped == 1 => text += &format!(" Skipped 1, because {refusal}."),
             Some(refusal) => text += &format!(" Skipped {skipped}, at least one of them because {refusal}."),
             None if skipped > 0 => text += &format!(" Skipped {skipped} that had changed in the meantime."),
+            None if count == 0 => text += " Nothing matches the filter now.",
             None => {}
+        }
+        for remark in remarks {
+            text += &format!(" {remark}");
         }
         match error {
             Some(error) if count > 0 => Err(ApiError::partial(&text, &error)),
@@ -188,20 +192,9 @@ pub(crate) async fn execute(
     .await
 }
 
-/// What a command has done so far.
-#[derive(Default)]
-struct Progress {
-    /// The number of changed calls.
-    count: u64,
-    skipped: u64,
-    refusal: Option<String>,
-    /// The first error.
-    error: Option<InspectError>,
-}
-
 /// The failure of one grain does not end the command, but a batch in which nothing succeeds does.
-async fn change_all(inspector: &Inspector, filter: &Filter, action: Action) -> Progress {
-    let mut progress = Progress::default();
+async fn change_all(inspector: &Inspector, filter: &Filter, action: Action) -> Changed {
+    let mut progress = Changed::default();
     let mut next = Some(Bytes::new());
     while let Some(after) = next {
         let command = CallCommand { filter: filter.clone(), after, discards: action == Action::Discard };
@@ -213,16 +206,9 @@ async fn change_all(inspector: &Inspector, filter: &Filter, action: Action) -> P
             }
         };
 
-        progress.count += batch.count;
-        progress.skipped += batch.skipped;
-        progress.refusal = progress.refusal.or(batch.refusal);
-        if let Some(error) = batch.error {
-            progress.error.get_or_insert(error);
-            if batch.count == 0 {
-                break;
-            }
-        }
-        next = batch.next;
+        let has_failed = batch.error.is_some() && batch.count == 0;
+        next = batch.next.clone().filter(|_| !has_failed);
+        progress.add(batch);
     }
     progress
 }
@@ -259,6 +245,10 @@ impl Action {
             (Self::Retry, Status::Waiting) => "will stay in order. Each grain is notified to check its inbox.",
             (Self::Retry, Status::Running) => {
                 "will continue. Nothing changes, unless another job of the grain is failing."
+            }
+            (Self::Discard, _) if call.recurrence.is_some() => {
+                "will be deleted, and no fallback is sent. A recurring call sends no further runs. \
+                 This cannot be undone."
             }
             (Self::Discard, _) if call.behind.is_some() => {
                 "will be deleted without running again, and no fallback is sent. A subscriber misses the message of \

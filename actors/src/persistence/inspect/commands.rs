@@ -6,17 +6,17 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use gristmill_core::transaction::inspection::{Command, Filter, Listed};
 use gristmill_core::transaction::job::{self, JOB};
-use gristmill_core::transaction::{Due, keys};
+use gristmill_core::transaction::keys;
 use gristmill_storage::Commit;
 use prost::Message;
 use tokio::time::{Instant, timeout_at};
 
 use super::error::InspectError;
 use super::list::{Match, search};
+use super::remarks;
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
-use crate::persistence::change::change;
-use crate::persistence::effects::wake;
+use crate::persistence::change::{change, check_discard};
 use crate::runtime::clock::wall_clock;
 
 /// The number of calls and jobs that one request changes.
@@ -27,6 +27,8 @@ const BATCH_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The number of grains whose calls are changed concurrently.
 const CONCURRENT_GRAINS: usize = 32;
+
+const MAX_REMARKS: usize = 3;
 
 /// A command for the next batch of matches.
 #[derive(Clone, PartialEq, Message)]
@@ -60,6 +62,28 @@ pub struct Changed {
     /// Why the command is refused for one of the skipped calls.
     #[prost(string, optional, tag = "7")]
     pub refusal: Option<String>,
+    /// A few sentences on the effect, such as why retried calls cannot run.
+    #[prost(string, repeated, tag = "12")]
+    pub remarks: Vec<String>,
+}
+
+impl Changed {
+    /// Adds the result of another part of the command.
+    pub fn add(&mut self, other: Self) {
+        self.count += other.count;
+        self.skipped += other.skipped;
+        self.error = self.error.take().or(other.error);
+        self.refusal = self.refusal.take().or(other.refusal);
+        self.add_remarks(other.remarks);
+    }
+
+    fn add_remarks(&mut self, remarks: impl IntoIterator<Item = String>) {
+        for remark in remarks {
+            if self.remarks.len() < MAX_REMARKS && !self.remarks.contains(&remark) {
+                self.remarks.push(remark);
+            }
+        }
+    }
 }
 
 impl CallCommand {
@@ -67,7 +91,7 @@ impl CallCommand {
         let deadline = Instant::now() + BATCH_TIMEOUT;
         let (matches, next) = search(storage, &self.filter, self.after.clone(), BATCH).await?;
         let mut all = Changed { next, ..Changed::default() };
-        let mut matches = self.permitted(matches, &mut all);
+        let mut matches = self.permitted(cluster, matches, &mut all);
 
         // Dead letters are stored by id. Sorting restores their order as far as their times tell it.
         matches.sort_by_cached_key(|it| (it.entry.holder().map(|grain| (grain.kind, grain.identity)), it.item.sent));
@@ -76,18 +100,20 @@ impl CallCommand {
         let results: Vec<_> = stream::iter(grains).buffer_unordered(CONCURRENT_GRAINS).collect().await;
 
         for changed in results {
-            all.count += changed.count;
-            all.skipped += changed.skipped;
-            all.error = all.error.or(changed.error);
+            all.add(changed);
         }
         Ok(all)
     }
 
     /// Skips the matches for which the command would strand work.
-    fn permitted(&self, matches: Vec<Match>, changed: &mut Changed) -> Vec<Match> {
+    fn permitted(&self, cluster: &ClusterContext, matches: Vec<Match>, changed: &mut Changed) -> Vec<Match> {
         let mut permitted = Vec::new();
         for found in matches {
-            let checked = if self.discards { found.item.check_discard() } else { found.item.check_retry() };
+            let checked = if self.discards {
+                check_discard(cluster, &self.filter, &found.item)
+            } else {
+                found.item.check_retry()
+            };
             match checked {
                 Ok(()) => permitted.push(found),
                 Err(refusal) => {
@@ -131,7 +157,12 @@ impl CallCommand {
         if !self.discards
             && let Some(holder) = matches.first().and_then(|it| it.entry.holder())
         {
-            let _ = timeout_at(deadline, wake(cluster.clone(), holder, &Due::default())).await;
+            changed.add_remarks(remarks::wake(cluster, &holder, deadline).await);
+        }
+        if changed.count > 0 {
+            let remark =
+                |item| if self.discards { remarks::of_discard(item) } else { remarks::of_retry(cluster, item) };
+            changed.add_remarks(calls.iter().filter_map(|call| remark(&call.item)));
         }
         changed
     }

@@ -5,6 +5,7 @@
 mod admin;
 mod harness;
 
+mod actions;
 mod commands;
 mod deletion;
 mod divergence;

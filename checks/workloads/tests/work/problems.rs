@@ -221,7 +221,7 @@ async fn outage_is_one_problem(world: &World, work: Work) {
     assert_eq!(problem["condition"], "storage_down");
 }
 
-struct Broken;
+pub(crate) struct Broken;
 
 impl Grain for Broken {
     async fn on_activate(&mut self, _: &GrainContext) -> Result<(), GrainError> {

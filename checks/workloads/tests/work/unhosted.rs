@@ -31,13 +31,13 @@ fn unhosted_kind_is_reported_until_it_is_erased() {
     });
 }
 
-/// The second member does not restart, so it has to take its report back.
+/// One member does not restart, so it has to take its report back.
 #[test]
 #[ignore = "drill"]
 fn unhosted_kind_is_reported_until_it_is_hosted() {
     run_once(World::builder(), 0, async |world| {
         let admin = strand_an_order(world, 2).await;
-        deploy(world, Action::Upgrade).await;
+        deploy(world, Action::Canary).await;
         assert_eq!(admin.get("cluster").await["problems"], json!([]));
     });
 }

@@ -1,6 +1,7 @@
 //! Refuses the commands that would strand work. The library's own calls are listed like any other, but jobs and
 //! subscriptions depend on them.
 
+use super::filter::Filter;
 use super::item::{Item, Status};
 use crate::transaction::stored::format::{JOB, SERIES, STORED_TOPIC_KIND};
 use crate::transaction::stored::subscription::{RESUME, SUBSCRIBE, UNSUBSCRIBE};
@@ -12,7 +13,7 @@ use crate::work::poison::MAX_DEATHS;
 pub enum Refusal {
     #[error("the call `+job` resumes jobs: retry it, cancel them, or delete their grain")]
     ResumesJobs,
-    #[error("the call `+every` continues a recurring call: discard that while it is scheduled, or delete its grain")]
+    #[error("the call `+every` continues a recurring call: to end that, select it by its id or by this method")]
     ContinuesSeries,
     #[error("the call `resume` delivers the stored messages of its topic, and ends with them: retry it instead")]
     ResumesTopic,
@@ -23,15 +24,18 @@ pub enum Refusal {
 }
 
 impl Item {
-    /// Checks that no other work depends on this call.
+    /// Checks that no other work depends on this call, which `filter` has selected. `has_host` tells whether its kind
+    /// has a host, or one that may be restarting.
     ///
     /// # Errors
     /// The call must be kept.
-    pub fn check_discard(&self) -> Result<(), Refusal> {
+    pub fn check_discard(&self, filter: &Filter, has_host: bool) -> Result<(), Refusal> {
         if self.method == JOB {
             return Err(Refusal::ResumesJobs);
         }
-        if self.method == SERIES && self.status() != Status::Refused {
+        // A series is due or failing for a moment, in which a command that clears a backlog must not end it.
+        let is_intended = filter.id.is_some() || filter.method.is_some() || filter.kind.is_some() && !has_host;
+        if self.method == SERIES && self.status() != Status::Refused && !is_intended {
             return Err(Refusal::ContinuesSeries);
         }
         if self.grain.kind != STORED_TOPIC_KIND {

@@ -1,6 +1,6 @@
 use super::*;
 use crate::transaction::changes::{Changes, Stored};
-use crate::transaction::inspection::{Item, Refusal};
+use crate::transaction::inspection::{Filter, Item, Refusal};
 use crate::work::recurrence::Rule;
 
 const LABEL: [u8; 16] = [7; 16];
@@ -75,9 +75,15 @@ fn discard_of_failing_calls_spares_the_series() {
         Item::of_entry(&Entry { key, call: StoredCall { failures, ..series() }, has_marker: false }, 0)
     };
     assert_eq!(item(0).grain, grain("bob"));
-    assert_eq!(item(0).check_discard(), Ok(()));
+    assert_eq!(item(0).check_discard(&Filter::default(), true), Ok(()));
     assert_eq!(item(1).grain, grain("alice"));
-    assert_eq!(item(1).check_discard(), Err(Refusal::ContinuesSeries));
+    assert_eq!(item(1).check_discard(&Filter::default(), true), Err(Refusal::ContinuesSeries));
+
+    let may_discard = |filter| [true, false].map(|has_host| item(1).check_discard(&filter, has_host).is_ok());
+    assert_eq!(may_discard(Filter::default()), [false, false]);
+    assert_eq!(may_discard(Filter { kind: Some(item(1).grain.kind), ..Filter::default() }), [false, true]);
+    assert_eq!(may_discard(Filter { method: Some(item(1).method), ..Filter::default() }), [true, true]);
+    assert_eq!(may_discard(Filter { id: Some(item(1).id), ..Filter::default() }), [true, true]);
 }
 
 #[test]

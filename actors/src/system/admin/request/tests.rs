@@ -67,7 +67,7 @@ fn fields_keep_their_numbers() {
         fields::<internal::CallQuery>(1..=4),
         fields::<internal::CallPage>(1..=2),
         fields::<internal::CallCommand>(1..=3),
-        fields::<internal::Changed>(1..=7),
+        fields::<internal::Changed>((1..=7).chain([12])),
         fields::<internal::NameQuery>(1..=3),
         fields::<internal::GrainQuery>(1..=4),
         fields::<internal::GrainData>(1..=11),
