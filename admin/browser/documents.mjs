@@ -58,6 +58,7 @@ export async function testDocuments(served) {
   assert.equal(await tab.focused(), 'payment');
   await searchContinues(tab, requests);
   await unhostedGrainHasData(tab, requests);
+  await addressesStayReadable(tab, documents.cluster);
   await uncheckedIsNotGreen(tab, documents.cluster);
   assert(requests.every(request => request.startsWith('GET')), 'a viewer sent a command');
   await page.close();
@@ -146,6 +147,21 @@ async function unhostedGrainHasData({ page, shows, showsInEachLayout, find, clos
   await page.getByRole('button', { name: 'Show more rows' }).click();
   await showsInEachLayout('unhosted', '#data', /first[^]*second/);
   await closePane();
+}
+
+async function addressesStayReadable({ showsInEachLayout, find, closePane }, { members, running, kinds }) {
+  const names = [
+    '192.168.100.200:47711', 'shop-2.shop.production.svc.cluster.local:7711', '[fd00:10:244:1::a5f3]:47711',
+  ];
+  names.forEach((name, index) => { members[index].name = name; });
+  running[0].member = names[0];
+  kinds[0].methods[0].name = 'reconcile_open_invoices';
+  await showsInEachLayout('addresses', '#members', names[0]);
+  for (const [situation, subject] of [['host-name', names[1]], ['method-name', kinds[0].name]]) {
+    await find(subject);
+    await showsInEachLayout(situation, '#pane', subject);
+    await closePane();
+  }
 }
 
 async function uncheckedIsNotGreen({ page, showsInEachLayout }, cluster) {

@@ -6,6 +6,7 @@ import assert from 'node:assert/strict';
 import { backlogAndStuckMethod, refusedAndFailingCalls } from './incidents/calls.mjs';
 import { customerData, hotGrainAndPanics } from './incidents/grains.mjs';
 import { databaseOutage, lostReplica } from './incidents/outages.mjs';
+import { everyPage } from './incidents/pages.mjs';
 import { stuckSubscriber } from './incidents/topics.mjs';
 import { run, startPostgres } from './processes.mjs';
 
@@ -20,6 +21,7 @@ await run('the test of the incidents', async () => {
     stuckSubscriber,
     hotGrainAndPanics,
     customerData,
+    everyPage,
     databaseOutage: withPostgres(databaseOutage),
     lostReplicaWithWitness: withPostgres(lostReplica),
     lostReplicaWithoutWitness: () => lostReplica(null),

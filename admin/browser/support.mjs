@@ -8,6 +8,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 const { CHROMIUM, OPERATED, PAGE_FROM_FILES, PLAYWRIGHT, SCREENSHOTS } = process.env;
 const DEADLINE = 90_000;
 
+/** At 1,280 pixels the page gets its second column, so the tables are narrowest there. */
+const LAYOUTS = [[1600, 'dark'], [360, 'dark'], [360, 'light'], [1280, 'light'], [1600, 'light']];
+
 export const PASSWORD = 'browser-test';
 export const GREETING = /^(\S+) serves its dashboard at (\S+)/;
 export const LOGIN = `oncall:${PASSWORD}`;
@@ -79,6 +82,23 @@ export async function timed(situation, shown, goal = '3 s', start = performance.
 const isApiError = message =>
   /status of (404|409|503|504)/.test(message.text()) && message.location().url.includes('/api/');
 
+/** Runs in the page. Lists the numbers, IP addresses, ports and words of ordinary length that span two lines. */
+function splitWords() {
+  const split = [];
+  const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
+  while (texts.nextNode()) {
+    for (const { 0: word, index } of texts.currentNode.data.matchAll(/\d[\d.,]*(:\d+)?|[a-z]+/gi)) {
+      const range = new Range();
+      range.setStart(texts.currentNode, index);
+      range.setEnd(texts.currentNode, index + word.length);
+      const lines = new Set([...range.getClientRects()].map(line => line.top));
+      const isExempt = texts.currentNode.parentNode.closest('.code, blockquote, .unseen');
+      if (lines.size > 1 && word.length <= 21 && !isExempt) split.push(word);
+    }
+  }
+  return split;
+}
+
 /** Opens a tab, and returns helpers that read and operate it as a user would. An unexpected error fails the test. */
 export async function openTab(isExpected = isApiError) {
   const page = await browser.newPage({ viewport: { width: 1600, height: 1000 } });
@@ -105,7 +125,7 @@ export async function openTab(isExpected = isApiError) {
   }
 
   async function showsInEachLayout(situation, ...expected) {
-    for (const [width, colorScheme] of [[1600, 'dark'], [360, 'dark'], [360, 'light'], [1600, 'light']]) {
+    for (const [width, colorScheme] of LAYOUTS) {
       await Promise.all([page.setViewportSize({ width, height: 1000 }), page.emulateMedia({ colorScheme })]);
       await shows(...expected);
       const faults = await page.evaluate(() => ({
@@ -117,6 +137,8 @@ export async function openTab(isExpected = isApiError) {
       const isCovered = SCREENSHOTS && await page.locator('dialog[open]').count() > 0;
       if (SCREENSHOTS) await page.screenshot({ path: `${SCREENSHOTS}/${variant}.png`, fullPage: !isCovered });
       for (const [fault, isFound] of Object.entries(faults)) assert(!isFound, `${variant}: ${fault}`);
+      const isWideDashboard = width >= 1280 && await page.locator('#health').count() > 0;
+      if (isWideDashboard) assert.deepEqual(await page.evaluate(splitWords), [], `${variant}: words are split`);
     }
   }
 

@@ -8,7 +8,7 @@ const runningMethod = ({ method, step }) => [tag('bdi.strong', method), step != 
 
 const RUNNING_COLUMNS = [
   { label: 'Running now', cell: it => [flaggedGrain(it, 'stuck'), ' ', runningMethod(it)] },
-  { label: 'Member', class: 'wide long', cell: it => memberLink(it.member) },
+  { label: 'Member', class: 'wide address', cell: it => memberLink(it.member) },
   { label: 'For', cell: it => duration(it.ms, integer) },
 ];
 const HOTTEST_COLUMNS = [

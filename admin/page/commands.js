@@ -28,7 +28,7 @@ function commandView() {
       id: 'reason', 'aria-label': 'Reason', placeholder: 'Reason, for the event log', autocomplete: 'off',
     }),
     button('.action.primary', command.label, run, { isReady, 'aria-describedby': 'plan' }),
-    tag('p.dim', { id: 'plan' }, command.obstacle || plan?.text || 'Loading the plan…'),
+    tag('p.dim', { id: 'plan' }, withAddresses(command.obstacle || plan?.text || 'Loading the plan…')),
     tag('p', { id: 'result', role: 'status' }, last && [mark(last.mark), last.text],
       mayOperate === false && 'You have read-only access.')));
 }

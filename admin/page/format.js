@@ -33,6 +33,14 @@ const timeTag = (time, text = clock(time)) =>
 
 /** Isolates the text direction of user-supplied text from the surrounding sentence. */
 const isolated = text => tag('bdi', text);
+/** A name that wraps between its parts if it is too long, and never inside a port. */
+function breakable(name) {
+  const [, start, port] = name.match(/^(.*?)(:\d{1,5})?$/s);
+  const parts = start.split(/(?<=[._])(?=\p{L})|(?<=:)(?!:)/u);
+  return tag('bdi', parts.map((part, index) => [index > 0 && tag('wbr'), part]), port && tag('span.port', port));
+}
+/** The same for each address in a text. */
+const withAddresses = text => text.split(/(\S+:\d+)/).map((part, index) => (index % 2 ? breakable(part) : part));
 const dim = (...children) => tag('span.dim', children);
 
 const TRIANGLE = 'M6 2l4.6 8H1.4z';
@@ -78,7 +86,7 @@ const queryOf = parameters =>
 
 /** Links to the pane of `{ member }`, `{ kind }`, `{ kind, name }` or `{ view }`. Long names are truncated. */
 const link = (subject, text) =>
-  tag('a', { href: `#${queryOf(subject)}` }, isolated(text.replace(/^(.{60}).{2,}/su, '$1…')));
+  tag('a', { href: `#${queryOf(subject)}` }, breakable(text.replace(/^(.{60}).{2,}/su, '$1…')));
 const memberLink = member => link({ member }, member);
 const kindLink = kind => link({ kind }, kind);
 const grainLink = ({ kind, name }) => link({ kind, name }, `${kind}/${name}`);

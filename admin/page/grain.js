@@ -11,19 +11,22 @@ const dueText = time =>
 const reminderItem = ({ method, due, every_ms }) =>
   tag('li', tag('bdi.strong', method), dim(every_ms ? ` every ${duration(every_ms)}, ` : ' once, ', dueText(due)));
 
-const outgoingItem = call => tag('li', callTarget(call), dim(', ', dueText(call.due)));
+const outgoingItem = call => tag('li', callTarget(call), dim(', ', dueText(call.due)), ' ',
+  tag('a.more', { href: callsUrl({ kind: call.kind, name: call.name, method: call.method }) }, 'Review'));
 
 /** The grain document may be missing, as when no member hosts the kind. What is stored is available without it. */
 function grainPane(target) {
   const { kind, name, grain, error } = target;
   const outgoing = grain?.stored_calls?.filter(call => !call.refusal && grainKey(call) !== grainKey(target)) ?? [];
   const hasStorage = latest.cluster.storage !== null;
+  // The list of calls links to topics, whose data can be neither shown nor erased.
+  const hasData = hasStorage && kind !== 'gristmill/topic';
   const reload = () => searchCallsOf(target);
   return [
     grain ? activationView(grain, error) : error ? warning(sentence(error.message)) : tag('p.dim', 'Loading…'),
     grain?.failures.length > 0 && failuresView(grain.failures),
     hasStorage && [
-      part('Stored data', dataView()),
+      hasData && part('Stored data', dataView()),
       part(['Durable calls and jobs', button('.more.end', 'Refresh', reload),
         tag('a.more', { href: callsUrl({ kind, name }) }, 'Open the list')], searchResults(target)),
     ],
@@ -32,7 +35,7 @@ function grainPane(target) {
     grain?.reminders?.length > 0 && part('Reminders', list(grain.reminders.map(reminderItem))),
     grain && part('Placement', placement(grain)),
     grain ? commandView() : tag('h3', 'Actions'),
-    hasStorage && tag('div.command',
+    hasData && tag('div.command',
       button('.action', 'Erase…', () => confirmErase(target)),
       tag('p.dim', 'Deletes everything that is stored for this grain, after a preview.')),
     outcomeView(),

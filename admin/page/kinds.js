@@ -50,7 +50,8 @@ const kindsView = kinds => [
   kinds.length > 0 ? table('kinds', kinds, KIND_COLUMNS, 8) : tag('p.dim', 'No member hosts any kind.'),
 ];
 
-const METHOD_COLUMNS = [{ label: 'Method', cell: method => tag('bdi.strong', method.name) }, ...RATE_COLUMNS];
+const METHOD_COLUMNS =
+  [{ label: 'Method', cell: method => tag('span.strong', breakable(method.name)) }, ...RATE_COLUMNS];
 
 function kindPane({ kind: name }) {
   const kind = latest.cluster.kinds.find(kind => kind.name === name);

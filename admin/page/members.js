@@ -4,7 +4,7 @@
 const HIGH_LOAD = 0.85;
 
 const urgency = member => (hasProblem('member', member) ? 1 : 0) + (member.state === 'up' ? 0 : 2);
-const lastPause = ({ pause }) => (pause ? [duration(pause.ms), dim(', ', age(pause.at), ' ago')] : '–');
+const lastPause = ({ pause }) => (pause ? [duration(pause.ms), dim(', ', age(pause.at), '\xa0ago')] : '–');
 
 const memberName = member => [
   mark(member.state), memberLink(member.name), ' ', member.state !== 'up' && badge(member.state),
@@ -78,7 +78,7 @@ const memberFacts = member => [
     'Storage': member.storage && link({ view: 'storage' }, member.storage.state),
     'Last stall': lastPause(member),
     'Hosts': member.kinds.length > 0 ? member.kinds.map((kind, index) => [index > 0 && ', ', kindLink(kind)]) : '–',
-    'Id': member.id,
+    'Id': tag('code.id', member.id),
   }),
 ];
 

@@ -17,7 +17,7 @@ function drawPane() {
   // A new filter keeps the elements of the list, and with them the focus.
   patch(byId('pane'), tag('div', { key: view ?? key },
     tag('div.heading', dim(type), tag('button.more', { onclick: closePane }, 'Close')),
-    tag('h2', { id: 'pane-title', tabindex: -1 }, isolated(title)),
+    tag('h2', { id: 'pane-title', tabindex: -1 }, breakable(title)),
     (latest.isStale || !latest.cluster) && warning(headline()[1]),
     latest.cluster && [latest.cluster.problems.filter(isAbout).map(notice), content(pane)]));
 }
