@@ -20,7 +20,7 @@ pub struct MemoryStorage(Arc<Mutex<MemoryData>>);
 struct MemoryData {
     records: HashMap<ClusterIdentity, Record>,
     /// The reminders by grain and method, each with the time from which it can be leased.
-    reminders: HashMap<(ClusterIdentity, String), StoredReminder>,
+    reminders: HashMap<ClusterIdentity, BTreeMap<String, StoredReminder>>,
     rows: BTreeMap<Bytes, Bytes>,
     /// The sequence number of the last appended row.
     appended: u64,
@@ -103,10 +103,8 @@ impl GrainStorage for MemoryStorage {
     fn reminders<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Vec<Reminder>> {
         Box::pin(async move {
             let data = lock(&self.0);
-            let matching = data.reminders.iter().filter(|((other, _), _)| other == grain);
-            let mut reminders: Vec<_> = matching.map(|(_, stored)| stored.reminder.clone()).collect();
-            reminders.sort_unstable_by(|one, other| one.method.cmp(&other.method));
-            Ok(reminders)
+            let reminders = data.reminders.get(grain).into_iter().flat_map(BTreeMap::values);
+            Ok(reminders.map(|stored| stored.reminder.clone()).collect())
         })
     }
 
@@ -119,14 +117,18 @@ impl GrainStorage for MemoryStorage {
     ) -> StorageFuture<'a, ()> {
         Box::pin(async move {
             let mut data = lock(&self.0);
-            let key = (grain.clone(), method.to_owned());
-            if data.reminders.get(&key).map(|stored| stored.reminder.version) != old {
+            let stored = data.reminders.get(grain).and_then(|reminders| reminders.get(method));
+            if stored.map(|stored| stored.reminder.version) != old {
                 return Err(StorageError::StaleWriter);
             }
+            let reminders = data.reminders.entry(grain.clone()).or_default();
             match new {
-                Some(new) => data.reminders.insert(key, StoredReminder { taken_until: new.due, reminder: new }),
-                None => data.reminders.remove(&key),
+                Some(new) => reminders.insert(method.into(), StoredReminder { taken_until: new.due, reminder: new }),
+                None => reminders.remove(method),
             };
+            if reminders.is_empty() {
+                data.reminders.remove(grain);
+            }
             Ok(())
         })
     }
@@ -134,13 +136,12 @@ impl GrainStorage for MemoryStorage {
     fn due_reminders(&self, now: u64, again: u64, limit: usize) -> StorageFuture<'_, Vec<(ClusterIdentity, Reminder)>> {
         Box::pin(async move {
             let mut data = lock(&self.0);
-            let mut due: Vec<_> = data.reminders.iter_mut().filter(|(_, stored)| stored.taken_until <= now).collect();
-            due.sort_unstable_by_key(|&((grain, method), ref stored)| {
-                (stored.taken_until, &grain.kind, &grain.identity, method)
-            });
+            let all = data.reminders.iter_mut().flat_map(|(grain, own)| own.values_mut().map(move |it| (grain, it)));
+            let mut due: Vec<_> = all.filter(|(_, stored)| stored.taken_until <= now).collect();
+            due.sort_by_key(|&(grain, ref stored)| (stored.taken_until, &grain.kind, &grain.identity));
 
             let mut leased = Vec::new();
-            for ((grain, _), stored) in due.into_iter().take(limit) {
+            for (grain, stored) in due.into_iter().take(limit) {
                 stored.taken_until = again;
                 leased.push((grain.clone(), stored.reminder.clone()));
             }
@@ -242,7 +243,7 @@ impl GrainStorage for MemoryStorage {
         Box::pin(async move {
             let data = lock(&self.0);
             let after = after.map(|grain| (&grain.kind, &grain.identity));
-            let grains = data.records.keys().chain(data.reminders.keys().map(|(grain, _)| grain));
+            let grains = data.records.keys().chain(data.reminders.keys());
             let grains = grains.map(|grain| (&grain.kind, &grain.identity)).filter(|grain| Some(*grain) > after);
             let sorted: BTreeSet<_> = grains.collect();
             Ok(sorted.into_iter().take(limit).map(|(kind, name)| ClusterIdentity::new(kind, name)).collect())

@@ -65,7 +65,9 @@ use gristmill_messages::{ClusterIdentity, logging};
 use tokio_postgres::Row;
 use tokio_postgres::types::{ToSql, Type};
 
+use self::batch::Batcher;
 use self::batch::changes::CommitGroup;
+use self::batch::reminders::ReminderReads;
 use self::citus::Citus;
 use self::connect::Connector;
 use self::connect::password::PasswordSource;
@@ -98,6 +100,7 @@ use crate::sql::{Sql, SqlRow};
 pub struct PostgresStorage {
     database: Arc<Database>,
     tables: Arc<Tables>,
+    reminder_reads: Arc<Batcher<ReminderReads>>,
     control: Option<Arc<Control>>,
     sequence: Arc<Sequence>,
     _recovery: Arc<Recovery>,
@@ -297,6 +300,7 @@ impl PostgresStorage {
 
         let tables = Arc::new(tables);
         Ok(Self {
+            reminder_reads: Batcher::new(ReminderReads, &database),
             control: Control::new(&database, &tables).map(Arc::new),
             _recovery: Arc::new(Recovery::start(Arc::clone(&database), Arc::clone(&sequence))),
             sequence,
@@ -562,12 +566,7 @@ impl GrainStorage for PostgresStorage {
     }
 
     fn reminders<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Vec<Reminder>> {
-        const LIST: &str =
-            "SELECT method, version, due, period FROM gristmill_reminders WHERE kind = $1 AND identity = $2";
-        Box::pin(async move {
-            let rows = self.database.read(Scope::Local, LIST, vec![text(&grain.kind), text(&grain.identity)]).await?;
-            Ok(rows.iter().map(reminder).collect())
-        })
+        Box::pin(self.reminder_reads.run(grain.clone()))
     }
 
     fn replace_reminder<'a>(

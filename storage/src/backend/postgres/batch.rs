@@ -9,6 +9,7 @@ pub(super) mod commit;
 pub(super) mod index_scan;
 pub(super) mod load;
 mod queue;
+pub(super) mod reminders;
 pub(super) mod scan;
 pub(super) mod sql_commit;
 mod text_array;
