@@ -18,7 +18,7 @@ use crate::node::context::ClusterContext;
 use crate::runtime::boxed::BoxFuture;
 use crate::runtime::clock::wall_clock;
 
-/// The number of rows that are read at a time, and the maximum number of calls that `refused_calls` returns.
+/// The maximum number of rows that are read at a time, and of calls that `refused_calls` returns.
 const SCAN_BATCH: usize = 1_000;
 
 /// A query for the durable calls with a given status: see [`ClusterContext::durable_calls`].
@@ -126,11 +126,13 @@ impl DurableCalls {
             };
 
             let mut calls = Vec::new();
+            let mut batch = limit.saturating_add(1).min(SCAN_BATCH);
             for Range { start, end } in tables.iter().map(|table| table.all()) {
                 let mut next = Some(start.max(first.clone())).filter(|start| *start < end);
                 while let Some(start) = next {
-                    let rows = storage.first_rows(start..end.clone(), SCAN_BATCH).await?;
-                    next = rows.get(SCAN_BATCH - 1).map(|(last, _)| keys::after(last));
+                    let rows = storage.first_rows(start..end.clone(), batch).await?;
+                    next = rows.get(batch - 1).map(|(last, _)| keys::after(last));
+                    batch = (4 * batch).min(SCAN_BATCH);
                     for entry in Entry::all(rows).filter(|entry| entry.status(now) == *status) {
                         if calls.len() == limit {
                             return Ok(DurableCallPage { calls, next: Some(hex(&entry.key)) });
