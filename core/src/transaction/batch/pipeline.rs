@@ -113,6 +113,11 @@ impl<W, S> Pipeline<W, S> {
         self.batches.is_empty()
     }
 
+    /// Whether no batch has ever been opened.
+    pub(crate) const fn is_unused(&self) -> bool {
+        self.opened == 0
+    }
+
     /// Whether the pipeline is full, so that the grain has to wait (backpressure).
     pub(crate) fn is_full(&self) -> bool {
         let turns: usize = self.batches.iter().map(|batch| batch.waiters.len()).sum();

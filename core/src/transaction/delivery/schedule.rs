@@ -155,10 +155,21 @@ impl Schedule {
     ) {
         match take(&mut self.step) {
             ScheduleStep::Idle => {}
-            ScheduleStep::Listing(mut listing) => match listing.scanned(grain, rows) {
-                Some(backlog) => self.backlog = backlog,
-                None => self.step = ScheduleStep::Listing(listing),
-            },
+            ScheduleStep::Listing(mut listing) => {
+                let named = listing.named_call(&rows).filter(|_| pipeline.is_unused());
+                match listing.scanned(grain, rows) {
+                    Some(backlog) => self.backlog = backlog,
+                    None => self.step = ScheduleStep::Listing(listing),
+                }
+                // Most activations by a wake have one due call, which no turn can have changed since it was listed.
+                if let Some(rows) = named
+                    && self.backlog.len() == 1
+                    && self.backlog.iter().all(|position| position.sequence.is_some())
+                {
+                    self.step = ScheduleStep::Reading(take(&mut self.backlog).into_iter().collect());
+                    self.scanned(grain, rows, member, epoch, environment, pipeline);
+                }
+            }
             ScheduleStep::Reading(_) if may_be_rejected(pipeline) => {
                 self.backlog = BTreeSet::new();
                 self.is_woken = true;
@@ -317,6 +328,14 @@ impl Listing {
         let side = self.sides.get(self.pages % 2)?;
         self.is_scanning = true;
         Some((vec![side.rest.clone()], self.limit()))
+    }
+
+    /// What a read by key would return for the first call that the wake has named, if this is the first page. The
+    /// sweeper has seen its `D` row, and the commit of the call fails if that is gone.
+    fn named_call(&self, page: &Rows) -> Option<Rows> {
+        let (time, key) = self.hints.first().filter(|_| self.pages == 0)?;
+        let rows = page.iter().filter(|(other, _)| other.starts_with(key)).cloned();
+        Some(rows.chain([(keys::due(key, *time), Bytes::new())]).collect())
     }
 
     /// Returns the due calls once one of the ranges has ended.
