@@ -5,7 +5,8 @@
 //!
 //! - [`Sweep::Inboxes`] moves a cursor through the inboxes.
 //! - [`Sweep::Schedule`] moves a cursor through the overdue `D` rows. A second cursor reads each `D` row once when it
-//!   becomes due, so that a backlog does not delay newly due calls.
+//!   becomes due, so that a backlog does not delay newly due calls. The first cursor adapts its speed to the rate
+//!   at which the calls are handled.
 //!
 //! The cursors through the inboxes and the overdue rows wrap around. While the backend has an old snapshot, they start
 //! from what the sweeper's [`SlotTracker`] remembers.
@@ -33,6 +34,9 @@ use crate::wall_time;
 
 /// The number of inboxes, and of overdue rows, that a tick visits.
 const PAGE: usize = 128;
+
+/// The page of overdue rows grows up to this size while their grains keep up.
+const MAX_OVERDUE_PAGE: usize = 4_096;
 
 /// The number of inbox rows that a tick reads first. The limit then follows the number of grains that a scan finds.
 const FIRST_INBOX_PAGE: usize = 16;
@@ -99,8 +103,10 @@ pub struct Sweeper {
     step: SweepStep,
     /// Where the next tick continues among the inboxes.
     inboxes: Option<Bytes>,
-    /// Where the next tick continues among the overdue rows.
+    /// The overdue row after whose grain the next tick continues.
     overdue: Option<Bytes>,
+    /// The number of overdue rows that the next tick reads.
+    overdue_page: usize,
     /// Each `D` row before this key was read at least once.
     seen: Bytes,
     oldest: Option<u64>,
@@ -116,7 +122,7 @@ enum SweepStep {
     Inboxes { limit: usize, visited: usize },
     Appended,
     KnownInboxes,
-    Overdue { until: u64, is_first_page: bool },
+    Overdue { until: u64, limit: usize, previous: Option<Bytes> },
     New { end: Bytes, pages: usize },
 }
 
@@ -135,6 +141,7 @@ impl Sweeper {
             step: SweepStep::Idle,
             inboxes: None,
             overdue: None,
+            overdue_page: PAGE,
             seen: Table::Due.of_slot(slot).start,
             oldest: None,
             orphans: Vec::new(),
@@ -158,11 +165,11 @@ impl Sweeper {
             (Response::NoIndex, _) => self.scan_inboxes(FIRST_INBOX_PAGE, 0, out),
             (Response::Scanned(rows), SweepStep::Appended) => self.appended_scanned(&rows, out),
             (Response::Scanned(rows), SweepStep::KnownInboxes) => self.known_inboxes_scanned(rows, now, out),
-            (Response::Scanned(rows), SweepStep::Overdue { until, is_first_page }) => {
-                self.overdue_scanned(rows, until, is_first_page, out);
+            (Response::Scanned(rows), SweepStep::Overdue { until, limit, previous }) => {
+                self.overdue_scanned(rows, until, limit, previous, out);
             }
             (Response::Scanned(rows), SweepStep::New { end, pages }) => {
-                self.seen = rows.get(NEW_PAGE - 1).map_or_else(|| end.clone(), behind_grain);
+                self.seen = rows.get(NEW_PAGE - 1).map_or_else(|| end.clone(), |(key, _)| behind_grain(key));
                 self.wake_due(rows, out);
                 self.scan_new(end, pages + 1, out);
             }
@@ -228,15 +235,28 @@ impl Sweeper {
         }
     }
 
-    fn overdue_scanned(&mut self, rows: Rows, until: u64, is_first_page: bool, out: &mut SlotOut) {
+    fn overdue_scanned(
+        &mut self,
+        mut rows: Rows,
+        until: u64,
+        limit: usize,
+        previous: Option<Bytes>,
+        out: &mut SlotOut,
+    ) {
         let end = keys::due_until(self.slot, until).end;
         if let Some(tracker) = &mut self.tracker
-            && is_first_page
+            && previous.is_none()
         {
             tracker.found_due(&rows, until);
         }
-        self.overdue = rows.get(PAGE - 1).map(behind_grain);
-        self.seen = self.seen.clone().max(self.overdue.clone().unwrap_or_else(|| end.clone()));
+
+        let is_pending = rows.extract_if(.., |(key, _)| Some(&*key) == previous.as_ref()).next().is_some();
+        // Shrinking slowly keeps wakes queued between two ticks.
+        let page = if previous.is_some() && !is_pending { self.overdue_page * 2 } else { self.overdue_page * 7 / 8 };
+        self.overdue_page = page.clamp(PAGE, MAX_OVERDUE_PAGE);
+
+        self.overdue = rows.get(limit - 1).map(|(key, _)| key.clone());
+        self.seen = self.seen.clone().max(self.overdue.as_deref().map_or_else(|| end.clone(), behind_grain));
         self.wake_due(rows, out);
         self.scan_new(end, 0, out);
     }
@@ -259,9 +279,14 @@ impl Sweeper {
         if let Some(tracker) = self.tracker.as_ref().filter(|tracker| tracker.due_from > 0) {
             start = keys::due(&start, tracker.due_from.min(now));
         }
-        let cursor = self.overdue.take().filter(|cursor| *cursor < end);
-        self.step = SweepStep::Overdue { until: now, is_first_page: cursor.is_none() };
-        out.effect(Request::Scan(vec![cursor.unwrap_or(start)..end], PAGE));
+        let previous = self.overdue.take().filter(|last| behind_grain(last) < end);
+        let (ranges, limit) = match &previous {
+            // The last row of the previous page shows whether the grains keep up.
+            Some(last) => (vec![keys::only(last.clone()), behind_grain(last)..end], self.overdue_page - 1),
+            None => (vec![start..end], self.overdue_page),
+        };
+        self.step = SweepStep::Overdue { until: now, limit, previous };
+        out.effect(Request::Scan(ranges, limit));
     }
 
     fn scan_new(&mut self, end: Bytes, pages: usize, out: &mut SlotOut) {
@@ -332,7 +357,7 @@ impl Sweeper {
 }
 
 /// The first key after the `D` rows that have the time and the grain of this one. The grain lists the others itself.
-fn behind_grain((key, _): &(Bytes, Bytes)) -> Bytes {
+fn behind_grain(key: &[u8]) -> Bytes {
     let prefix = key.get(..key.len().saturating_sub(16)).filter(|prefix| prefix.ends_with(&[0]));
     prefix.map_or_else(|| keys::after(key), keys::behind)
 }
