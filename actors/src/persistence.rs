@@ -12,6 +12,7 @@ mod golden;
 pub(crate) mod index_status;
 pub(crate) mod inspect;
 mod moved_commit;
+pub(crate) mod orphans;
 mod parked_flush;
 pub(crate) mod query;
 pub(crate) mod wakes;

@@ -69,6 +69,7 @@ pub use self::outcome::{CallEvent, Rejection, TurnOutcome, Verdict};
 pub use self::refusals::RefusalLog;
 pub(crate) use self::retry::truncated;
 pub use self::row_read::{RowRead, RowScan};
+pub use self::slot::orphans::PossibleOrphans;
 pub use self::slot::sweeper::{Request, Response, Sweep, Sweeper};
 pub use self::slot::upkeep::{Census, Job, Upkeep};
 pub use self::snapshot::Snapshot;

@@ -61,6 +61,9 @@ pub struct Owners {
     /// Whether the challenger's cluster serves, and has counted one of the conflicts for the current challenge.
     #[prost(bool, tag = "11")]
     pub is_challenge_counted: bool,
+    /// The schedule has no orphaned rows of version 0.1.1. Versions up to 0.1.4 drop this field.
+    #[prost(bool, tag = "12")]
+    pub is_schedule_clean: bool,
 }
 
 /// A member in [`Owners`].
@@ -178,9 +181,10 @@ mod tests {
             precautionary_conflicts: 1,
             spared_generation: 7,
             is_challenge_counted: true,
+            is_schedule_clean: true,
             ..released.clone()
         };
-        let fields: [&[u8]; 12] = [
+        let fields: [&[u8]; 13] = [
             b"\x0a\x04shop",
             b"\x12\x12\x0a\x013\x12\x0d10.0.0.3:7711",
             b"\x12\x12\x0a\x014\x12\x0d10.0.0.4:7711",
@@ -193,6 +197,7 @@ mod tests {
             b"\x48\x01",
             b"\x51\x07\0\0\0\0\0\0\0",
             b"\x58\x01",
+            b"\x60\x01",
         ];
         for (owners, bytes) in [(released, fields[..5].concat()), (current, fields.concat())] {
             assert_eq!(owners.encode_to_vec(), bytes);

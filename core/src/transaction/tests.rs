@@ -352,21 +352,56 @@ fn sweeper_tick_is_bounded_and_starves_nobody() {
     }
 }
 
+/// The wakes of the first tick are lost, as they are if a member's queue overflows.
+#[test]
+fn sweeper_follows_the_rate_at_which_calls_are_handled() {
+    const HANDLED_PER_TICK: usize = 600;
+    let row = |number: usize| {
+        let scheduled = Table::Schedule.key_in(0, &grain(&alloc::format!("{number:04}")), &[&[0; 16]]);
+        (keys::due(&scheduled, 1), Bytes::new())
+    };
+    let mut rows: Rows = (0..8_000).map(row).collect();
+    let mut sweeper = Sweeper::new(Sweep::Schedule, 0);
+    tick(&mut sweeper, &rows);
+    for _ in 0..3 {
+        assert_eq!(tick(&mut sweeper, &rows).0, 128, "no call is handled");
+    }
+
+    let mut queued = alloc::collections::BTreeSet::new();
+    for _ in 0..20 {
+        let (_, woken) = tick(&mut sweeper, &rows);
+        queued.extend(woken.iter().map(|grain| row(grain.identity.parse().unwrap())));
+        let handled: Vec<_> = (0..HANDLED_PER_TICK).map_while(|_| queued.pop_first()).collect();
+        rows.retain(|row| handled.binary_search(row).is_err());
+    }
+    assert_eq!(rows.len(), 0);
+}
+
 /// Otherwise a late commit could move the call to a `D` row that the deletion has not read.
 #[test]
 fn deletion_depends_on_the_calls_that_it_has_read() {
-    let mut alice = Activation::loaded();
-    assert_eq!(alice.turn("a", |turn| turn.delete_grain(vec![])), [Prepare]);
-    assert!(matches!(alice.prepare()[..], [Effect::Scan(Scan::Commit, ..)]));
     let scheduled = Table::Schedule.key(&grain("alice"), &[&[1; 16]]);
-    let stored = encoded(&call("alice", NOW));
+    let call_at = |next| vec![(scheduled.clone(), encoded(&StoredCall { next, ..call("alice", NOW) }))];
     let due = keys::due(&scheduled, NOW);
-    let found = vec![(due.clone(), Bytes::new()), (scheduled.clone(), stored.clone())];
-    assert!(matches!(alice.step(Input::Scanned(Scan::Commit, Ok(found)))[..], [Effect::Scan(Scan::Commit, ..)]));
-    let found = vec![(inbox_key(0), stored)];
-    let rows = vec![(due, RowChange::Remove), (inbox_key(0), RowChange::Remove), (scheduled, RowChange::Clear)];
-    let deletes = Write { rows, ..replaces(LOADED, NewState::Nothing) };
-    assert_eq!(alice.step(Input::Scanned(Scan::Commit, Ok(found))), [Commit(deletes)]);
+    for (case, checks, change) in [
+        ("is listed", vec![vec![(due.clone(), Bytes::new())]], RowChange::Remove),
+        ("has moved", vec![vec![], call_at(NOW + 1)], RowChange::Remove),
+        ("has run", vec![vec![], vec![]], RowChange::Remove),
+        ("has lost its row", vec![vec![], call_at(NOW)], RowChange::Clear),
+    ] {
+        let mut alice = Activation::loaded();
+        assert_eq!(alice.turn("a", |turn| turn.delete_grain(vec![])), [Prepare]);
+        assert!(matches!(alice.prepare()[..], [Effect::Scan(Scan::Commit, ..)]));
+        for found in [call_at(NOW)].into_iter().chain(checks) {
+            let effects = alice.step(Input::Scanned(Scan::Commit, Ok(found)));
+            assert!(matches!(effects[..], [Effect::Scan(Scan::Commit, ..)]), "the call {case}");
+        }
+        let found = vec![(inbox_key(0), encoded(&call("alice", NOW)))];
+        let rows =
+            vec![(due.clone(), change), (inbox_key(0), RowChange::Remove), (scheduled.clone(), RowChange::Clear)];
+        let deletes = Write { rows, ..replaces(LOADED, NewState::Nothing) };
+        assert_eq!(alice.step(Input::Scanned(Scan::Commit, Ok(found))), [Commit(deletes)], "the call {case}");
+    }
 }
 
 #[test]

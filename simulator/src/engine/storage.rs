@@ -131,7 +131,9 @@ impl Simulation {
         let topology = placement.rendezvous.topology();
         let mut out = Outbox::new();
         let is_isolated = process.node.machine().is_isolated();
-        state.handle(Environment { now, topology, may_be_dead, is_isolated, has_witness: false }, input, &mut out);
+        let environment =
+            Environment { now, topology, may_be_dead, is_isolated, has_witness: false, is_schedule_clean: false };
+        state.handle(environment, input, &mut out);
 
         for effect in out.drain_effects() {
             match effect {

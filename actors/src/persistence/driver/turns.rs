@@ -23,6 +23,7 @@ use crate::call::trace::w3c;
 use crate::call::{Envelope, GrainError, KeyedCall, Origin, Reply, ReplyTo, Running};
 use crate::node::{AdmissionPermit, Work, index};
 use crate::persistence::index_status::scan_entries;
+use crate::persistence::orphans::{is_recorded_as_clean, is_schedule_clean};
 
 /// The information that the cell needs after a turn.
 #[derive(Debug, Clone, Copy, Default)]
@@ -171,32 +172,48 @@ impl Driver {
             return Ok(Vec::new());
         }
 
-        // A backend without transactions fails here, before any reminder is removed.
-        self.pipeline
-            .record_failure(self.backend.storage.first_rows(keys::collections(&self.backend.grain), 1).await)?;
+        if !is_schedule_clean(self.node()) {
+            self.pipeline.record_failure(Box::pin(self.check_for_orphans()).await)?;
+        }
         let entries = self.stored_index_entries().await?;
         self.pipeline.turn(|turn| turn.transaction.delete_grain(entries));
         self.remove_reminders().await
     }
 
+    /// A backend without transactions never has a clean schedule. It fails here, before any reminder is removed.
+    async fn check_for_orphans(&self) -> Result<(), StorageError> {
+        self.backend.storage.first_rows(keys::collections(&self.backend.grain), 1).await?;
+        if !is_recorded_as_clean(self.node(), &self.backend.storage).await? {
+            self.pipeline.turn(|turn| turn.transaction.delete_orphans());
+        }
+        Ok(())
+    }
+
     /// The record is loaded first, so that its version rejects the commit if the entries change afterwards.
     async fn stored_index_entries(self: &Arc<Self>) -> Result<Vec<Bytes>, StorageError> {
+        let indexes = self.node().config.indexes.iter().filter(|index| index.id.kind == self.backend.grain.kind);
+        let is_host = self.node().me.kinds.contains(&*self.backend.grain.kind);
+        if is_host && indexes.clone().next().is_none() {
+            self.pipeline.settled().await;
+            self.learn_version().await?;
+            return Ok(Vec::new());
+        }
+
         let record = self.load().await?;
         // Any node deletes a grain that cannot activate, but only a host of its kind has the index functions.
-        if record.is_some() && !self.node().me.kinds.contains(&*self.backend.grain.kind) {
+        if record.is_some() && !is_host {
             return self
                 .pipeline
                 .record_failure(Box::pin(scan_entries(&self.backend.storage, &self.backend.grain)).await);
         }
 
-        let indexes = self.node().config.indexes.iter().filter(|index| index.id.kind == self.backend.grain.kind);
         let name = &self.backend.grain.identity;
         let mut entries = index::entries(self.telemetry(), indexes.clone(), name, record.as_ref());
         entries.extend(index::entries_of_versions(self.telemetry(), indexes, name, record.as_ref()));
         Ok(entries.into_iter().collect())
     }
 
-    async fn remove_reminders(&self) -> Result<Vec<Reminder>, StorageError> {
+    async fn remove_reminders(self: &Arc<Self>) -> Result<Vec<Reminder>, StorageError> {
         let mut removed = Vec::new();
         loop {
             let reminders = match self.backend.storage.reminders(&self.backend.grain).await {
@@ -206,6 +223,8 @@ impl Driver {
             if reminders.is_empty() {
                 return Ok(removed);
             }
+            // This fails in a stale activation, whose deletion would be rejected.
+            self.load().await?;
             for reminder in reminders {
                 match self
                     .backend

@@ -18,6 +18,7 @@ use super::unhosted::watch_stored_kinds;
 use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::node::store::{ControlStore, Store};
+use crate::persistence::orphans::remove_orphans;
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::tasks::{TaskPanic, Tasks};
 use crate::telemetry::event::FenceReason;
@@ -96,6 +97,8 @@ impl Actor for StorageActor {
                 hosting_tasks.spawn("storage comparison", comparison, &myself, report);
                 let indexer = maintain_indexes(Arc::clone(node), storage.clone());
                 hosting_tasks.spawn("index builder", indexer, &myself, report);
+                let orphans = remove_orphans(Arc::clone(node), storage.clone());
+                hosting_tasks.spawn("orphan removal", orphans, &myself, report);
                 hosting_tasks.spawn("sweeper", sweep(cluster, storage.clone()), &myself, report);
                 let kinds = watch_stored_kinds(Arc::clone(node), storage.clone());
                 hosting_tasks.spawn("check of stored kinds", kinds, &myself, report);

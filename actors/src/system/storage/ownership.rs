@@ -20,6 +20,7 @@ use super::generation::ask_for_generation;
 use super::owners::{self, poll_interval, this_process};
 use crate::node::Node;
 use crate::node::store::ControlStore;
+use crate::persistence::orphans::is_schedule_clean;
 use crate::runtime::environment::random;
 
 /// The reason that a member must not use its storage backend.
@@ -122,12 +123,16 @@ impl OwnershipDriver {
         let node = &self.node;
         let now = Instant::now();
         let topology = Arc::clone(node.view.load().topology());
+        if matches!(&input, Input::Read(reading) if reading.owners.is_schedule_clean) {
+            node.checks.set_schedule_clean(true);
+        }
         let environment = Environment {
             now: node.clock.at(now),
             topology: &topology,
             may_be_dead: node.departure.fenced().is_some() || node.lease.may_be_evicted(now),
             is_isolated: node.isolated().is_some(),
             has_witness: node.witness.is_in_charge(),
+            is_schedule_clean: is_schedule_clean(node),
         };
         let mut out = Outbox::new();
         self.machine.handle(environment, input, &mut out);

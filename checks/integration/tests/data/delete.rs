@@ -5,12 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use gristmill::{
-    ClusterContext, Commit, DurableCallStatus, ErrorCode, GrainContext, GrainError, GrainStorage as _, Index, Kind,
-    RedbStorage, RowChange, Rows, Sql, State, Turn,
+    ClusterContext, DurableCallStatus, ErrorCode, GrainContext, GrainError, GrainStorage as _, Index, Kind,
+    RedbStorage, Rows, Sql, State, Turn,
 };
-use gristmill_core::transaction::keys::{self, Table};
 use gristmill_support::folder::Folder;
 use gristmill_support::wait::eventually;
 use gristmill_testkit::TestCluster;
@@ -216,9 +214,6 @@ impl<'a> Shop<'a> {
         customer.once("key").read("keyed".into()).await.unwrap();
         self.post("office", name, "refuse", false).await;
         self.await_calls(name, DurableCallStatus::Refused, 1).await;
-        // Version 0.1.1 leaves the `D` row of a cancelled call until its time, here in the year 2286.
-        let stale = keys::due(&Table::Schedule.key(customer.grain().identity(), &[&[7; 16]]), 9_999_999_999_999);
-        self.database.storage().commit(&Commit::new(None, vec![(stale, RowChange::Set(Bytes::new()))])).await.unwrap();
         customer
     }
 

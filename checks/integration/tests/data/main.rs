@@ -32,12 +32,14 @@ mod in_memory;
 mod key_types;
 #[cfg(unix)]
 mod killed;
+mod orphans;
 mod own_runtime;
 mod poison;
 mod retention;
 mod rows;
 mod tables;
 mod topics;
+mod unrelated;
 mod values;
 
 use std::sync::Arc;

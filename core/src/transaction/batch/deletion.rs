@@ -1,5 +1,6 @@
 //! Finds all rows of a grain, so that one commit can remove them.
 
+use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::mem::take;
@@ -21,21 +22,44 @@ pub(crate) const PAGE: usize = 1_000;
 #[derive(Debug)]
 pub(crate) struct Deletion {
     /// The key ranges that remain to be read.
-    pub(crate) ranges: Vec<Range<Bytes>>,
+    ranges: Vec<Range<Bytes>>,
+    /// By the key that is read next.
+    checks: BTreeMap<Bytes, DueCheck>,
+}
+
+/// The commit requires the `D` row of each scheduled call, so that it fails if the call has moved. But a call may have
+/// lost that row. These reads tell the two cases apart, in this order.
+#[derive(Debug)]
+enum DueCheck {
+    /// Reads the `D` row of the call with this key.
+    Row { call: Bytes },
+    /// Reads the call again, because this `D` row is missing.
+    Call { due: Bytes },
 }
 
 impl Deletion {
-    pub(crate) fn new(grain: &ClusterIdentity) -> Self {
-        let ranges = vec![
+    pub(crate) fn new(grain: &ClusterIdentity, may_have_orphans: bool) -> Self {
+        let mut ranges = vec![
             keys::collections(grain),
-            // Version 0.1.1 leaves `D` rows at the old times of cancelled calls. Only a scan of the slot finds them.
-            Table::Due.of_slot(keys::slot(grain)),
             keys::prefixed(keys::jobs(grain, &[])),
             Table::Answers.of_grain(grain),
             Table::DeadLetters.of_grain(grain),
             Table::Schedule.of_grain(grain),
         ];
-        Self { ranges }
+        if may_have_orphans {
+            ranges.push(Table::Due.of_slot(keys::slot(grain)));
+        }
+        Self { ranges, checks: BTreeMap::new() }
+    }
+
+    /// The ranges of the next scan. `None` once all rows are known.
+    pub(crate) fn next_ranges(&self) -> Option<Vec<Range<Bytes>>> {
+        let ranges = if self.checks.is_empty() {
+            self.ranges.clone()
+        } else {
+            self.checks.keys().cloned().map(keys::only).collect()
+        };
+        (!ranges.is_empty()).then_some(ranges)
     }
 
     /// Removes the rows that were read. Calls and jobs of other grains that have a fallback count as rejected.
@@ -46,6 +70,10 @@ impl Deletion {
         changes: &mut Changes,
         now: u64,
     ) -> Vec<CallEvent> {
+        if !self.checks.is_empty() {
+            self.check_due_rows(rows, changes);
+            return Vec::new();
+        }
         self.advance(grain, &rows);
 
         let schedule = Table::Schedule.of_grain(grain);
@@ -64,16 +92,38 @@ impl Deletion {
             }
 
             // The commit must fail if a call is concurrently moved to a key that was not read.
-            let can_move =
-                Table::Due.has(&key) || !value.is_empty() && (Table::Inbox.has(&key) || Table::DeadLetters.has(&key));
+            let can_move = !value.is_empty() && (Table::Inbox.has(&key) || Table::DeadLetters.has(&key));
             changes.put(key.clone(), if can_move { RowChange::Remove } else { RowChange::Clear });
             if Table::Inbox.has(&key) || Table::Schedule.has(&key) || key.starts_with(&jobs) {
-                for entry in Entry::all(vec![(key, value)]).filter(|entry| needs_fallback(entry, grain)) {
-                    events.push(retry::reject(changes, &entry, "the grain was deleted".into(), now));
+                for entry in Entry::all(vec![(key, value)]) {
+                    if needs_fallback(&entry, grain) {
+                        events.push(retry::reject(changes, &entry, "the grain was deleted".into(), now));
+                    } else if entry.is_scheduled() {
+                        let due = keys::due(&entry.key, entry.call.next);
+                        changes.put(due.clone(), RowChange::Remove);
+                        self.checks.insert(due, DueCheck::Row { call: entry.key });
+                    }
                 }
             }
         }
         events
+    }
+
+    fn check_due_rows(&mut self, rows: Rows, changes: &mut Changes) {
+        let mut rows = BTreeMap::from_iter(rows);
+        for (key, check) in take(&mut self.checks) {
+            match (check, rows.remove_entry(&key)) {
+                (DueCheck::Row { call }, None) => {
+                    self.checks.insert(call, DueCheck::Call { due: key });
+                }
+                (DueCheck::Call { due }, Some(row)) => {
+                    if Entry::all(vec![row]).any(|entry| keys::due(&key, entry.call.next) == due) {
+                        changes.put(due, RowChange::Clear);
+                    }
+                }
+                (DueCheck::Row { .. }, Some(_)) | (DueCheck::Call { .. }, None) => {}
+            }
+        }
     }
 
     /// Keeps the ranges that remain to be read after these rows.

@@ -41,6 +41,8 @@ pub struct Transaction<S> {
     pub(crate) events: Vec<CallEvent>,
     /// The index entries of the stored state, if the turn deletes its grain.
     pub(crate) deletes: Option<Vec<Bytes>>,
+    /// The deletion has to scan the `D` rows of the whole slot.
+    pub(crate) may_have_orphans: bool,
     pub(crate) hook: Option<HookTurn>,
     pub(crate) part: Option<PartOptions>,
     /// For [`StoredCall::refusals`]. Unlike the rest, it counts if the turn fails.
@@ -94,6 +96,7 @@ impl<S> Default for Transaction<S> {
             timetables: BTreeMap::new(),
             events: Vec::new(),
             deletes: None,
+            may_have_orphans: false,
             hook: None,
             part: None,
             refusals: Vec::new(),
@@ -210,6 +213,11 @@ impl<S> Transaction<S> {
     pub fn delete_grain(&mut self, index_entries: Vec<Bytes>) {
         self.touch();
         self.deletes = Some(index_entries);
+    }
+
+    /// Makes the deletion also search for the grain's [orphans](crate::transaction::PossibleOrphans).
+    pub const fn delete_orphans(&mut self) {
+        self.may_have_orphans = true;
     }
 
     /// The rows that the turn has changed.

@@ -263,10 +263,8 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
 impl<W, S> Batch<W, S> {
     /// The scan for the rows that the batch replaces. `None` once all are known.
     fn next_scan<C, E>(&self) -> Option<Effect<C, S, E>> {
-        if let Some(deletion) = &self.deletion
-            && !deletion.ranges.is_empty()
-        {
-            return Some(Effect::Scan(Scan::Commit, deletion.ranges.clone(), deletion::PAGE));
+        if let Some(ranges) = self.deletion.as_ref().and_then(|deletion| deletion.next_ranges()) {
+            return Some(Effect::Scan(Scan::Commit, ranges, deletion::PAGE));
         }
         let unknown = self.changes.schedule.iter().filter(|(_, change)| change.stored == Stored::Unknown);
         let scheduled: Vec<_> = unknown.map(|(key, _)| keys::with_marker(key)).collect();

@@ -1,7 +1,7 @@
 //! Rows as version 0.1.1 leaves them.
 
-use gristmill_core::transaction::StoredCall;
 use gristmill_core::transaction::keys::{self, Table};
+use gristmill_core::transaction::{PossibleOrphans, StoredCall};
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 use prost::bytes::Bytes;
@@ -17,6 +17,14 @@ impl World {
             self.plant_legacy_row();
         }
         self.plant_call_without_grain()
+    }
+
+    /// Whether a pass over the schedule would still remove rows.
+    pub(super) fn has_orphans(&self) -> bool {
+        let rows_of = |table: Table| {
+            self.storage.rows.range(table.all()).map(|(key, value)| (key.clone(), value.clone())).collect()
+        };
+        !PossibleOrphans::among(rows_of(Table::Due)).removals(rows_of(Table::Schedule)).is_empty()
     }
 
     fn plant_legacy_row(&mut self) {

@@ -46,6 +46,9 @@ impl World {
         if turn.deletes {
             self.oracle.may_be_deleted[grain] = true;
             transaction.delete_grain(Vec::new());
+            if self.has_orphans() {
+                transaction.delete_orphans();
+            }
         }
         self.draw_writes(&turn, number, &mut transaction);
 
