@@ -1,16 +1,16 @@
 // Kinds: their table, their pane, and recent errors.
 
-const kindFacts = kind => facts({
+const kindFacts = (kind, more) => facts({
   'Grains': integer(kind.grains),
   'Hosts': integer(kind.hosts),
   'Calls/s': rounded(workOf(kind).calls),
   'Errors': errorShare(workOf(kind).errors),
   'Latency p50': duration(workOf(kind).p50),
   'Latency p99': duration(workOf(kind).p99),
-  'Job steps/s': kind.steps > 0 && rounded(kind.steps),
   'Open streams': kind.streams > 0 && integer(kind.streams),
   'Ticks/s': kind.missed_ticks != null && rounded(kind.ticks),
   'Missed ticks': kind.missed_ticks != null && percent(kind.missed_ticks),
+  ...more,
 });
 
 /** A kind without work in the last hour has no charts in the table. */
@@ -61,7 +61,7 @@ function kindPane({ kind: name }) {
   const outcomes = Object.entries(kind.outcomes).map(([outcome, share]) => [capital(spaced(outcome)), percent(share)]);
   const figure = (type, label, value) => tag('div.large', tag('p', dim(label), ' ', value), chart(kind, type, 'pane'));
   return [
-    kindFacts(kind),
+    kindFacts(kind, { 'Job steps/s': kind.steps > 0 && rounded(kind.steps) }),
     part('Methods', kind.methods?.length > 0 ? plainTable('methods', kind.methods, METHOD_COLUMNS, it => it.name, 10)
       : tag('p.dim', 'None has run in the last few seconds.')),
     stored,

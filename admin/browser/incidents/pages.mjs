@@ -14,6 +14,8 @@ export async function everyPage() {
 
   // The printer gets only durable calls.
   await shows('#kinds tbody tr', /^printer\s+1 grain on 2 hosts\s+[\d.]+\s+\d+\/s/m);
+  // So does the merchant, whose calls have ended and remain only in its history.
+  await shows('#kinds tbody tr', /^merchant\s+.* on 2 hosts\s+0\s+\d+\/s/m);
   await shows('#problems', 'dead letters');
   await showsInEachLayout('page-overview', '#backlogs', 'printer/warehouse');
 

@@ -51,6 +51,7 @@ pub(super) fn all(view: &ClusterView) -> (Vec<Kind<'_>>, Kind<'_>) {
         sum.rate += kind.rate;
         sum.calls += &kind.calls;
         sum.served.calls += &kind.served.calls;
+        // The higher measurement is not the same one for each kind.
         sum.served.per_second += kind.work().calls;
         sum.step_rate += kind.step_rate;
         sum.streams += kind.streams;
