@@ -343,6 +343,11 @@ impl Cases {
         self.check(&[("memory_thrashing", "the same grains")], |it| {
             it.diagnostics().memory.get_or_insert_default().thrashing_since = Some(NOW);
         });
+        for (kind, command) in [("order", "`gristmill erase-all order`"), ("-a b", "`gristmill erase-all -- '-a b'`")] {
+            self.check(&[("unhosted_kind", command)], |it| {
+                it.diagnostics().unhosted_kinds.insert(kind.into(), NOW - 5 * MINUTE);
+            });
+        }
         let hot = &[("hot_grain", "100 calls per second")][..];
         for (calls, all, grains, expected) in
             [(1_000, 1_300, 2, hot), (999, 999, 2, &[]), (1_000, 1_400, 2, &[]), (1_000, 1_000, 1, &[])]
@@ -518,6 +523,10 @@ fn kind_that_cannot_run_is_one_problem() {
         shop
     };
     assert_eq!(with_backlogs("cart").rows(), ["backlog backlog topic_backlog"]);
+
+    let mut shop = with_backlogs("cart");
+    shop.diagnostics().unhosted_kinds.insert("account".into(), NOW - 5 * MINUTE);
+    assert_eq!(shop.rows(), ["unhosted_kind backlog backlog topic_backlog"]);
 
     let mut shop = with_backlogs("account");
     assert_eq!(shop.rows(), ["backlog", "backlog", "topic_backlog"]);

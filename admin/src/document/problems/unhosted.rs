@@ -24,7 +24,7 @@ fn problem(kind: &str) -> Problem {
          `#[gristmill::grain(kind = {kind:?})]`. If it is obsolete, delete its data with \
          `gristmill erase-all {argument}`."
     );
-    Problem::new(Level::Warning, "unhosted_kind", About::Kind(kind), "has stored grains, but no host")
+    Problem::new(Level::Warning, "unhosted_kind", About::Kind(kind), "has stored grains but no host")
         .effect(effect)
         .explains([Symptom::of_kind(kind)])
 }
