@@ -229,7 +229,7 @@ impl GrainStorage for MemoryStorage {
     fn stored_kinds(&self) -> StorageFuture<'_, BTreeSet<String>> {
         Box::pin(async move {
             let data = lock(&self.0);
-            let grains = data.records.keys().chain(data.reminders.keys().map(|(grain, _)| grain));
+            let grains = data.records.keys().chain(data.reminders.keys());
             let kinds: BTreeSet<_> = grains.map(|grain| &grain.kind).collect();
             Ok(kinds.into_iter().cloned().collect())
         })
