@@ -50,6 +50,8 @@ use crate::alarm::{Alarm, SetTimer, TimerEpoch};
 use crate::outbox::{Outbox, RequestId};
 use crate::time::Timestamp;
 
+#[doc(hidden)]
+pub mod cleanup;
 mod config;
 #[doc(hidden)]
 pub mod handover;

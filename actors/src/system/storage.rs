@@ -1,8 +1,8 @@
 //! The background work of a member on its storage backend.
 //!
 //! The [`StorageActor`] renews the cluster's [`ownership`] of the backend and checks its [`configuration`] and the
-//! member's [`access`] to it. While the member hosts grains, it also runs the [`sweeper`] and the [`indexer`], and
-//! looks for [`unhosted`] kinds. Reminders have their own actor.
+//! member's [`access`] to it. While the member hosts grains, it also runs the [`sweeper`], the [`indexer`] and the
+//! [`topic_cleanup`], and looks for [`unhosted`] kinds. Reminders have their own actor.
 
 mod access;
 mod actor;
@@ -15,6 +15,7 @@ mod owners;
 mod ownership;
 mod reminders;
 mod sweeper;
+mod topic_cleanup;
 mod unhosted;
 
 pub(crate) use self::access::access_restored;

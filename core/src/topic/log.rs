@@ -263,7 +263,7 @@ impl Log {
             }
         }
         if has_subscribers {
-            // Subscribers store these numbers, so they must never be used again.
+            // Subscribers store these numbers, so only a cleanup, which removes both, may reset them.
             self.save(turn);
         }
         self.schedule_resume(now, turn)

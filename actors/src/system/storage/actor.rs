@@ -14,6 +14,7 @@ use super::indexer::maintain_indexes;
 use super::owners;
 use super::ownership::{OwnershipDriver, StorageRefusal};
 use super::sweeper::sweep;
+use super::topic_cleanup::remove_unused_topics;
 use super::unhosted::watch_stored_kinds;
 use crate::node::Node;
 use crate::node::context::ClusterContext;
@@ -99,6 +100,8 @@ impl Actor for StorageActor {
                 hosting_tasks.spawn("index builder", indexer, &myself, report);
                 let orphans = remove_orphans(Arc::clone(node), storage.clone());
                 hosting_tasks.spawn("orphan removal", orphans, &myself, report);
+                let cleanup = remove_unused_topics(cluster.clone(), storage.clone());
+                hosting_tasks.spawn("topic cleanup", cleanup, &myself, report);
                 hosting_tasks.spawn("sweeper", sweep(cluster, storage.clone()), &myself, report);
                 let kinds = watch_stored_kinds(Arc::clone(node), storage.clone());
                 hosting_tasks.spawn("check of stored kinds", kinds, &myself, report);

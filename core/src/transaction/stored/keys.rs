@@ -132,6 +132,12 @@ pub fn collections(grain: &ClusterIdentity) -> Range<Bytes> {
     prefixed(with_grain(b"C", grain, &[]))
 }
 
+/// The rows of the collections of all grains.
+#[must_use]
+pub fn all_collections() -> Range<Bytes> {
+    prefixed(Bytes::from_static(b"C"))
+}
+
 /// The rows of a grain's jobs that begin with these bytes.
 #[must_use]
 pub fn jobs(grain: &ClusterIdentity, rest: &[&[u8]]) -> Bytes {

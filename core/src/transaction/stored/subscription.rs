@@ -80,7 +80,7 @@ pub struct Unsubscribe {
 /// The rows of a grain for one topic. They form a collection that no user can name, so they are deleted with the grain.
 ///
 /// They are separate because a turn subscribes without reading. The position outlives the subscription, so that a late
-/// delivery is still recognised if the grain subscribes again.
+/// delivery is still recognised if the grain subscribes again. It is removed with the topic.
 #[derive(Debug, Clone)]
 pub struct SubscriberKeys {
     /// Exists while the grain is subscribed.
@@ -184,11 +184,19 @@ pub(crate) fn resumption(grain: ClusterIdentity, message: &DeferredMessage, fail
 
 /// The call that ends a subscription, if `key` is the row that records one.
 pub(crate) fn unsubscription(key: &[u8], now: u64) -> Option<StoredCall> {
-    let prefix = key.strip_suffix(b"\0S")?;
+    if !key.ends_with(b"\0S") {
+        return None;
+    }
+    let (grain, topic) = parse_key(key)?;
+    Some(call_to_topic(&topic, UNSUBSCRIBE, encoded(&Unsubscribe { grain }), now))
+}
+
+/// The subscriber and the topic, if `key` is one of their [`SubscriberKeys`].
+pub(crate) fn parse_key(key: &[u8]) -> Option<(ClusterIdentity, ClusterIdentity)> {
+    let [prefix @ .., 0, _] = key else { return None };
     let (grain, RowKind::Subscription) = keys::classify(key)? else { return None };
     let name = str::from_utf8(prefix.strip_prefix(&*keys::collection(&grain, ""))?).ok()?;
-    let topic = ClusterIdentity::new(STORED_TOPIC_KIND, name);
-    Some(call_to_topic(&topic, UNSUBSCRIBE, encoded(&Unsubscribe { grain }), now))
+    Some((grain, ClusterIdentity::new(STORED_TOPIC_KIND, name)))
 }
 
 fn call_to_topic(topic: &ClusterIdentity, method: &str, message: Bytes, now: u64) -> StoredCall {

@@ -1,0 +1,156 @@
+//! Runs the [`Cleanup`] of unused topics periodically, on one member.
+
+use std::time::Duration;
+
+use futures_util::future::{ready, try_join_all};
+use futures_util::{StreamExt as _, stream};
+use gristmill_core::topic::cleanup::{self, Cleanup, ListedTopic, PAGE, Request, Response, UnusedTopic};
+use gristmill_core::transaction::{NewState, Write, keys};
+use gristmill_core::wall_time;
+use gristmill_messages::ClusterIdentity;
+use gristmill_storage::{Commit, Order, StorageError};
+use tokio::time::{Instant, sleep};
+
+use crate::call::reserved::{STORED_TOPIC_KIND, SWEEPER_KIND};
+use crate::node::Work;
+use crate::node::context::ClusterContext;
+use crate::node::store::Store;
+use crate::runtime::clock::wall_clock;
+use crate::telemetry::warn_throttled;
+
+/// How often a member checks whether a cleanup is due, or repeats a read that has failed.
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The pause after a request, as a multiple of its duration.
+const PAUSE_FACTOR: u32 = 3;
+
+const MAX_CONCURRENT_COMMITS: usize = 16;
+
+/// Runs for as long as the node does. Returns if the storage backend has no transactions, or cannot list its records.
+pub(super) async fn remove_unused_topics(cluster: ClusterContext, storage: Store) {
+    let retention = cluster.original_node().config.idempotency_retention;
+    let driver = CleanupDriver { cluster, storage, retention };
+    let mut due = 0;
+    loop {
+        sleep(POLL_INTERVAL).await;
+        if driver.is_responsible() && due <= wall_clock() {
+            let Some(busy) = driver.run().await else { return };
+            due = wall_time::after(wall_clock(), cleanup::interval(retention, busy));
+        }
+    }
+}
+
+struct CleanupDriver {
+    cluster: ClusterContext,
+    storage: Store,
+    retention: Duration,
+}
+
+impl CleanupDriver {
+    fn is_responsible(&self) -> bool {
+        self.cluster.owner((SWEEPER_KIND, "topics")).is_some_and(|owner| owner.id == self.cluster.id())
+    }
+
+    /// Returns the time that the backend has taken, or `None` if it lacks an operation.
+    async fn run(&self) -> Option<Duration> {
+        let mut cleanup = Cleanup::default();
+        let mut next = Some(Request::List(None));
+        let mut busy = Duration::ZERO;
+        while let Some(request) = &next {
+            let began = Instant::now();
+            match self.execute(request).await {
+                Ok(response) => {
+                    if *request != Request::Wait {
+                        // A longer time is that of an outage.
+                        let duration = began.elapsed().min(POLL_INTERVAL);
+                        busy += duration;
+                        sleep(duration * PAUSE_FACTOR).await;
+                    }
+                    next = cleanup.handle(response);
+                }
+                Err(StorageError::NoTurns | StorageError::NoList) => return None,
+                Err(error) => {
+                    self.report(&error);
+                    sleep(POLL_INTERVAL).await;
+                }
+            }
+        }
+        Some(busy)
+    }
+
+    async fn execute(&self, request: &Request) -> Result<Response, StorageError> {
+        Ok(match request {
+            Request::List(after) => Response::Listed(self.list(after.as_deref()).await?),
+            Request::Wait => {
+                sleep(cleanup::delay(self.retention)).await;
+                Response::Waited
+            }
+            Request::Scan(range) => Response::Scanned(self.storage.first_rows(range.clone(), PAGE).await?),
+            Request::Commit(writes) => {
+                let commits: Vec<_> = writes.iter().map(|write| self.commit(write)).collect();
+                let failed = stream::iter(commits).buffered(MAX_CONCURRENT_COMMITS).filter_map(ready);
+                Response::Committed { failed: failed.collect().await }
+            }
+        })
+    }
+
+    async fn list(&self, after: Option<&str>) -> Result<Vec<ListedTopic>, StorageError> {
+        if after.is_none() {
+            // A backend without transactions fails here. It may know only the application's kinds.
+            self.storage.first_rows(keys::all_collections(), 1).await?;
+        }
+        let names = self.storage.names(STORED_TOPIC_KIND, after, Order::Ascending, PAGE).await?;
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+        let records = self.storage.load_many(STORED_TOPIC_KIND, &names).await?;
+        let topics = names.into_iter().zip(records).map(|(name, record)| async move {
+            let unused = match record {
+                Some(record) => self.read_if_unused(&name, record.version).await?,
+                None => None,
+            };
+            Ok(ListedTopic { name, unused })
+        });
+        try_join_all(topics).await
+    }
+
+    /// Reads one row at a time, because the first usually shows that the topic is in use.
+    async fn read_if_unused(&self, name: &str, version: u64) -> Result<Option<UnusedTopic>, StorageError> {
+        let topic = ClusterIdentity::new(STORED_TOPIC_KIND, name);
+        let mut unread = keys::collections(&topic);
+        let mut stale_rows = Vec::new();
+        while let Some((key, value)) = self.storage.first_rows(unread.clone(), 1).await?.pop() {
+            let Some(counterpart) = cleanup::counterpart(&topic, &key, value) else { return Ok(None) };
+            if !self.storage.first_rows(keys::only(counterpart), 1).await?.is_empty() {
+                return Ok(None);
+            }
+            unread.start = keys::after(&key);
+            stale_rows.push(key);
+        }
+        Ok(Some(UnusedTopic { version, stale_rows }))
+    }
+
+    /// Returns the topic if the commit has failed.
+    async fn commit(&self, Write { state, rows, .. }: &Write<()>) -> Option<ClusterIdentity> {
+        let state = state.as_ref()?;
+        let work = Work::background(Work::NO_KIND, Work::UPKEEP);
+        let permit = self.cluster.original_node().admission.acquire(work, 0).await;
+        let committed = self.storage.commit(&Commit::new(Some(state.clone()), rows.clone())).await;
+        if let Some(permit) = permit {
+            permit.finish(committed.is_ok());
+        }
+        match &committed {
+            // If the topic stays active, its next commit fails and is repeated.
+            Ok(()) if state.new == NewState::Nothing => {
+                drop(self.cluster.grain(state.grain.clone()).deactivate().await)
+            }
+            Ok(()) | Err(StorageError::StaleWriter) => {}
+            Err(error) => self.report(error),
+        }
+        committed.is_err().then(|| state.grain.clone())
+    }
+
+    fn report(&self, error: &StorageError) {
+        warn_throttled!(self.cluster.original_node(), %error, "failed to remove unused topics; retrying later");
+    }
+}
