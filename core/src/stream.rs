@@ -56,6 +56,9 @@ pub struct Pull {
     /// them. Version 0.1.2 neither sets nor reads it.
     #[prost(bytes = "bytes", tag = "3")]
     pub node: Bytes,
+    /// In the reply that opens a stream: the grain has a record, which a reader could create again after a deletion.
+    #[prost(bool, tag = "4")]
+    pub reopen_without_creating: bool,
 }
 
 impl Pull {
@@ -63,7 +66,7 @@ impl Pull {
     #[must_use]
     pub fn new(stream: u64, number: u64, sender: Option<MemberId>) -> Self {
         let node = sender.map(|sender| Bytes::copy_from_slice(&sender.to_bytes())).unwrap_or_default();
-        Self { stream, number, node }
+        Self { stream, number, node, reopen_without_creating: false }
     }
 
     /// The sender, if the message names it.

@@ -2,6 +2,7 @@
 //!
 //! An `EventSource` reconnects whenever a response ends, and stops at any status but 200. The last event of a stream
 //! that must not be reopened therefore has an id, and a request that returns this id gets the status 204.
+//! Another id marks a stream whose grain was stored, so that a reconnection does not undo its deletion.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -28,8 +29,13 @@ pub(crate) fn has_ended(headers: &HeaderMap) -> bool {
     headers.get("last-event-id").is_some_and(|id| id == "end")
 }
 
+/// Returns `true` if the request reconnects to a stream whose grain it must not create again.
+pub(crate) fn was_stored(headers: &HeaderMap) -> bool {
+    headers.get("last-event-id").is_some_and(|id| id == "stored")
+}
+
 /// The items are polled only as fast as the client reads, and are dropped with the response.
-pub(crate) fn response(items: Items, shutdown: Option<Shutdown>) -> Response {
+pub(crate) fn response(items: Items, shutdown: Option<Shutdown>, was_stored: bool) -> Response {
     let events = stream::unfold(Some(OpenStream { items, shutdown }), |open| async {
         let mut open = open?;
         match next_event(&mut open.items, open.shutdown.as_mut()).await {
@@ -37,7 +43,8 @@ pub(crate) fn response(items: Items, shutdown: Option<Shutdown>) -> Response {
             Event::Last(bytes) => Some((bytes, None)),
         }
     });
-    let body = stream::iter([b"retry: 1000\n\n".to_vec()]).chain(events).map(Ok::<_, Infallible>);
+    let preamble = if was_stored { "retry: 1000\nid: stored\n\n" } else { "retry: 1000\n\n" };
+    let body = stream::iter([Vec::from(preamble)]).chain(events).map(Ok::<_, Infallible>);
     // nginx buffers a response without the second header.
     ([("content-type", "text/event-stream"), ("x-accel-buffering", "no")], Body::from_stream(body)).into_response()
 }

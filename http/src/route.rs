@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, post};
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
+use gristmill::generated::{reopens_without_creating, without_creating};
 use gristmill::{ClusterContext, GrainRef};
 
 use crate::events::{self, Shutdown};
@@ -86,15 +87,18 @@ impl Route {
         if !is_post && events::has_ended(&request.headers) {
             return Ok(StatusCode::NO_CONTENT.into_response());
         }
+        let was_stored = events::was_stored(&request.headers);
+        let grain = if was_stored { without_creating(grain) } else { grain };
         match grain.stream_encoded(&method.name, arguments).await.map_err(|error| Failure::of_call(&error, method)) {
             Ok(items) => {
+                let was_stored = was_stored || reopens_without_creating(&items);
                 let method = Arc::clone(method);
                 let items = items.map(move |item| item.map_err(|error| Failure::of_call(&error, &method)));
-                Ok(events::response(items.boxed(), self.settings.shutdown.clone()))
+                Ok(events::response(items.boxed(), self.settings.shutdown.clone(), was_stored))
             }
             // An `EventSource` never reconnects after another status than 200.
             Err(failure) if !is_post && failure.is_transient() => {
-                Ok(events::response(futures_util::stream::iter([Err(failure)]).boxed(), None))
+                Ok(events::response(futures_util::stream::iter([Err(failure)]).boxed(), None, was_stored))
             }
             Err(failure) => Err(failure),
         }

@@ -127,6 +127,8 @@ struct Contents {
     is_self_sent: bool,
     /// The call is a hook, a tick or a presence call. This is neither sent nor inherited.
     is_implicit: bool,
+    /// The read must not create its grain. This is not inherited.
+    must_not_create: bool,
     /// This is not inherited.
     calling_job: Option<CallingJob>,
     /// Set for a part of an atomic call, with the first call that it has tried. This is neither sent nor inherited.
@@ -151,6 +153,9 @@ pub(crate) struct WithMetadata {
     /// Version 0.1.2 ignores it.
     #[prost(message, optional, tag = "5")]
     calling_job: Option<CallingJob>,
+    /// Version 0.1.4 ignores it.
+    #[prost(bool, tag = "6")]
+    must_not_create: bool,
 }
 
 /// The parts of a [wrapped](Values::wrap) call.
@@ -179,9 +184,20 @@ impl Values {
         Arc::make_mut(self.0.get_or_insert_default()).is_own = true;
     }
 
+    #[inline]
+    pub(crate) fn must_not_create(&self) -> bool {
+        self.0.as_ref().is_some_and(|values| values.must_not_create)
+    }
+
+    pub(crate) fn forbid_creation(&mut self) {
+        Arc::make_mut(self.0.get_or_insert_default()).must_not_create = true;
+    }
+
     /// Whether a call needs to be [wrapped](Self::wrap) for another member.
     pub(crate) fn needs_wrapping(&self) -> bool {
-        self.0.as_ref().is_some_and(|it| !it.entries.is_empty() || it.is_own || it.calling_job.is_some())
+        self.0
+            .as_ref()
+            .is_some_and(|it| !it.entries.is_empty() || it.must_not_create || it.is_own || it.calling_job.is_some())
     }
 
     pub(crate) fn is_self_sent(&self) -> bool {
@@ -285,14 +301,15 @@ impl Values {
     /// Adds the values of the causing call for which there is no own one.
     pub(crate) fn inheriting(&self, cause: &Self) -> Self {
         let Some(own) = &self.0 else {
-            let has_marks = cause.is_self_sent() || cause.atomic_part().is_some();
+            let has_marks = cause.is_self_sent() || cause.must_not_create() || cause.atomic_part().is_some();
             return if has_marks { Self::stored(cause.entries()) } else { cause.clone() };
         };
         let mut entries = cause.entries();
         entries.retain(|entry, _| Notation::subject(entry).is_none_or(|name| !own.entries.contains_key(name)));
         entries.extend(self.entries());
+        let Contents { is_own, must_not_create, .. } = **own;
         let calling_job = own.calling_job.clone();
-        Self(Some(Arc::new(Contents { entries, is_own: own.is_own, calling_job, ..Contents::default() })))
+        Self(Some(Arc::new(Contents { entries, is_own, must_not_create, calling_job, ..Contents::default() })))
     }
 
     pub(crate) fn size(&self) -> usize {
@@ -307,7 +324,14 @@ impl Values {
 
     pub(crate) fn with_call(&self, method: &str, message: Bytes) -> WithMetadata {
         let calling_job = self.calling_job().cloned();
-        WithMetadata { entries: self.entries(), method: method.into(), message, is_own: self.is_own(), calling_job }
+        WithMetadata {
+            entries: self.entries(),
+            method: method.into(),
+            message,
+            is_own: self.is_own(),
+            calling_job,
+            must_not_create: self.must_not_create(),
+        }
     }
 
     /// Decodes a [wrapped](Self::wrap) call.
@@ -318,8 +342,9 @@ impl Values {
 
 impl WithMetadata {
     pub(crate) fn unwrapped(self) -> UnwrappedCall {
-        let Self { entries, method, message, is_own, calling_job } = self;
-        let metadata = Values(Some(Arc::new(Contents { entries, is_own, calling_job, ..Contents::default() })));
+        let Self { entries, method, message, is_own, calling_job, must_not_create } = self;
+        let contents = Contents { entries, is_own, must_not_create, calling_job, ..Contents::default() };
+        let metadata = Values(Some(Arc::new(contents)));
         UnwrappedCall { metadata, method, message }
     }
 }

@@ -25,6 +25,7 @@ use crate::grain::durable::turn::Turn;
 use crate::grain::stream::Outlet;
 use crate::node::context::ClusterContext;
 use crate::request::message_stream::MessageStream;
+use crate::request::stream::EncodedStream;
 use crate::request::{GrainRef, Typed};
 
 /// Creates a context for a grain that a test calls directly.
@@ -32,6 +33,18 @@ pub fn grain_context(cluster: &ClusterContext, identity: ClusterIdentity) -> Gra
     // No real activation has this id, so `GrainContext::stop` has no effect.
     let activation = ActivationId::new(NonZeroU64::MAX);
     GrainContext::new(Arc::new(identity), activation, ActivationEpoch::new(1), cluster.clone())
+}
+
+/// Whether a gateway must open this stream [`without_creating`] when its client reconnects.
+#[must_use]
+pub const fn reopens_without_creating(stream: &EncodedStream) -> bool {
+    stream.reopen_without_creating
+}
+
+/// Makes reads and streams fail instead of creating their grain.
+#[must_use]
+pub fn without_creating(grain: GrainRef) -> GrainRef {
+    grain.without_creating()
 }
 
 /// Continues the trace of a request to a gateway. `values` lists the values of a header, with `None` for one that is

@@ -47,6 +47,8 @@ pub(super) struct Inbox {
     first_pull: Option<oneshot::Sender<Option<MemberId>>>,
     is_renewed: bool,
     is_closed: bool,
+    /// The stream ends with [`not_found`], and is not opened again.
+    is_not_found: bool,
     /// The method has returned its stream.
     has_begun: bool,
     waker: Option<Waker>,
@@ -135,7 +137,7 @@ impl Outlet {
         tokio::task::yield_now().await;
 
         let mut stream = pin!(Some(stream));
-        let mut serving = Serving::new(&self.node);
+        let mut serving = Serving::new(&self);
         let mut timer = pin!(sleep_until(self.node.clock.instant(serving.producer.deadline())));
         poll_fn(|cx| {
             let mut source = TypedSource { stream: stream.as_mut(), encode: &encode };
@@ -146,7 +148,7 @@ impl Outlet {
 
     fn poll_serve(
         &self,
-        Serving { producer, yields }: &mut Serving,
+        Serving { producer, yields, .. }: &mut Serving,
         source: &mut dyn Source,
         mut timer: Pin<&mut Sleep>,
         cx: &mut Context<'_>,
@@ -266,18 +268,21 @@ struct Serving {
     producer: Producer<ReplyTo>,
     /// The number of times that the task yields before it continues.
     yields: u8,
+    inbox: Arc<Mutex<Inbox>>,
 }
 
 impl Serving {
-    fn new(node: &Node) -> Self {
-        Self { producer: Producer::new(node.clock.now(), node.peers.local().config().frame_limit), yields: 0 }
+    fn new(Outlet { node, inbox, .. }: &Outlet) -> Self {
+        let producer = Producer::new(node.clock.now(), node.peers.local().config().frame_limit);
+        Self { producer, yields: 0, inbox: Arc::clone(inbox) }
     }
 }
 
 impl Drop for Serving {
     fn drop(&mut self) {
         if let Some(caller) = self.producer.take_caller() {
-            caller.answer(Err(gone()));
+            let error = if lock(&self.inbox).is_not_found { not_found() } else { gone() };
+            caller.answer(Err(error));
         }
     }
 }
@@ -322,13 +327,24 @@ impl Opening {
 impl GrainContext {
     /// Interrupts all streams. Call it before the grain or its tasks are dropped.
     pub(super) fn interrupt_streams(&self) {
-        let Some(streams) = lock(&self.background).streams.clone() else { return };
-        let inboxes: Vec<_> = lock(&streams).values().cloned().collect();
-        for inbox in inboxes {
+        for inbox in self.stream_inboxes() {
             let mut inbox = lock(&inbox);
             inbox.is_closed = true;
             inbox.wake();
         }
+    }
+
+    /// Makes [`not_found`] the error with which the end of the activation answers the readers of its streams.
+    #[cfg(feature = "serde")]
+    pub(super) fn mark_streams_not_found(&self) {
+        for inbox in self.stream_inboxes() {
+            lock(&inbox).is_not_found = true;
+        }
+    }
+
+    fn stream_inboxes(&self) -> Vec<Arc<Mutex<Inbox>>> {
+        let streams = lock(&self.background).streams.clone();
+        streams.map(|streams| lock(&streams).values().cloned().collect()).unwrap_or_default()
     }
 
     /// Passes a pull or a close to its stream. Returns `false` for any other message.
@@ -363,6 +379,11 @@ impl GrainContext {
         inbox.wake();
         true
     }
+}
+
+/// The error of a reader that would have created its grain.
+pub(super) fn not_found() -> GrainError {
+    GrainError::new(ErrorCode::NotFound, "the grain was deleted or never stored, and this read must not create it")
 }
 
 fn gone() -> GrainError {

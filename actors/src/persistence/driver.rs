@@ -7,6 +7,7 @@
 
 mod actions;
 mod background;
+mod creation;
 mod effects;
 mod ending;
 pub(super) mod flusher;

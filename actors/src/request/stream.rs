@@ -37,6 +37,8 @@ pub struct EncodedStream {
     lengths: vec::IntoIter<u32>,
     /// What follows the current items, once that is known.
     end: Option<Result<(), RequestError>>,
+    /// See [`Pull::reopen_without_creating`](gristmill_core::stream::Pull::reopen_without_creating).
+    pub(crate) reopen_without_creating: bool,
 }
 
 impl GrainRef {
@@ -47,6 +49,12 @@ impl GrainRef {
     /// See [`RequestError`]. The error is `Overloaded` if this node already reads too many streams from that member.
     pub async fn stream_encoded(&self, name: impl AsRef<str>, data: Bytes) -> Result<EncodedStream, RequestError> {
         self.open_stream(&Encoded(SmolStr::new(name), Payload::from(data))).await
+    }
+
+    /// Makes reads and streams fail instead of creating their grain.
+    pub(crate) fn without_creating(mut self) -> Self {
+        self.metadata.forbid_creation();
+        self
     }
 
     #[inline(never)]
@@ -60,7 +68,7 @@ impl GrainRef {
     /// For a caller whose own future is compiled in this crate.
     pub(crate) async fn open_stream_unboxed(&self, message: &dyn Outgoing) -> Result<EncodedStream, RequestError> {
         let puller = Puller::open(self, message).await?;
-        let (reader, stream) = EncodedStream::channel();
+        let (reader, stream) = EncodedStream::channel(&puller);
         self.cluster.current_node().runtime.spawn(puller.run(reader));
         Ok(stream)
     }
@@ -69,16 +77,19 @@ impl GrainRef {
     #[cfg(feature = "serde")]
     pub(crate) async fn follow_stream(&self, message: Box<dyn Outgoing + Send>) -> Result<EncodedStream, RequestError> {
         let first = Puller::open(self, &*message).await?;
-        let (reader, stream) = EncodedStream::channel();
+        let (reader, stream) = EncodedStream::channel(&first);
         self.cluster.current_node().runtime.spawn(follower::Follower::new(self, message).run(first, reader));
         Ok(stream)
     }
 }
 
 impl EncodedStream {
-    fn channel() -> (Reader, Self) {
+    fn channel(&Puller { reopen_without_creating, .. }: &Puller) -> (Reader, Self) {
         let (reader, batches) = mpsc::channel(1);
-        (reader, Self { batches, items: Bytes::new(), lengths: Vec::new().into_iter(), end: None })
+        (
+            reader,
+            Self { batches, items: Bytes::new(), lengths: Vec::new().into_iter(), end: None, reopen_without_creating },
+        )
     }
 
     /// Returns the next item. Cancel safe.

@@ -166,3 +166,37 @@ async fn a_closed_tab_leaves_before_the_next_comment() {
     drop(lines);
     assert_eq!(timeout(Duration::from_secs(10), viewers.next()).await, Ok(Some(Ok(1))));
 }
+
+#[derive(Default, Clone, Serialize, Deserialize, JsonSchema)]
+struct Visited {
+    activations: u32,
+}
+
+#[gristmill::grain(contract)]
+impl Visited {
+    #[call(on_activate)]
+    fn start(&mut self) {
+        self.activations += 1;
+    }
+
+    pub(crate) fn watch(&self, view: &View<Self>) -> impl Stream<Item = u32> {
+        view.changes().map(|visited| visited.activations)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reconnection_does_not_undo_a_deletion() {
+    let cluster = TestCluster::builder().kind(Kind::of::<Visited>()).start().await;
+    let context = cluster.member(0).context();
+    let router = Api::new().grain::<Visited>(["watch"]).unwrap().router(context);
+    let path = "/visited/a/watch";
+    let reconnection = || get(path).header("last-event-id", "stored");
+    for request in [get(path), reconnection()] {
+        let mut events = Events(send(&router, request, "").await.into_body().into_data_stream());
+        assert_eq!(events.next().await.unwrap(), "retry: 1000\nid: stored\n\n");
+        assert_eq!(events.next().await.unwrap(), "data: 1\n\n");
+    }
+
+    context.grain(("visited", "a")).delete().await.unwrap();
+    assert_eq!(send(&router, reconnection(), "").await.status(), 404);
+}

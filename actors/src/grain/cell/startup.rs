@@ -48,6 +48,9 @@ impl Cell {
 
     /// Puts a message back, and runs `on_activate`. After a failure, the queued messages go to the next activation.
     pub(super) async fn start_before(&self, driver: &Arc<Driver>, message: &Envelope) {
+        if !(message.is_hint() && message.origin.metadata.must_not_create()) {
+            driver.readers.creation.allow();
+        }
         driver.pipeline.require_start();
         self.requeue_first(message);
         self.context.change_phase(ACTIVE, ACTIVATING);

@@ -10,6 +10,7 @@
 //! state as a snapshot, and decides when a read may see it and when it is rolled back. A stream begins as a read.
 
 pub(super) mod changes;
+mod creation;
 mod flush;
 pub(super) mod handle;
 mod kind;

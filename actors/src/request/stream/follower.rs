@@ -34,6 +34,9 @@ impl Follower {
     pub(super) async fn run(mut self, first: Puller, reader: Reader) {
         let mut puller = first;
         loop {
+            if puller.reopen_without_creating {
+                self.grain.metadata.forbid_creation();
+            }
             let opened = Instant::now();
             puller.is_followed = true;
             let last = puller.pull_until_last(&reader).await;

@@ -35,6 +35,8 @@ pub(super) struct Puller {
     is_open: bool,
     /// A failed renewal ends the stream at once, and drops the batch that waits for the reader.
     pub(super) is_followed: bool,
+    /// See [`Pull::reopen_without_creating`].
+    pub(super) reopen_without_creating: bool,
     _counted: Option<Counted<MemberId>>,
     _pinned: Option<Counted<u64>>,
 }
@@ -61,6 +63,7 @@ impl Puller {
             node,
             is_open: true,
             is_followed: false,
+            reopen_without_creating: opened.reopen_without_creating,
             _counted: counted,
             _pinned: pinned,
         })
@@ -104,7 +107,9 @@ impl Puller {
                 Ok(batch) if batch.end.is_some() => return Some(Ok(batch)),
                 Ok(batch) if batch.lengths.is_empty() => continue,
                 Ok(batch) => Box::new(Ok(batch)),
-                Err(RequestError::Rejected(error)) if error.code == ErrorCode::ReplyTooLarge => {
+                Err(RequestError::Rejected(error))
+                    if matches!(error.code, ErrorCode::ReplyTooLarge | ErrorCode::NotFound) =>
+                {
                     return Some(Err(RequestError::Rejected(error)));
                 }
                 Err(error) => return Some(Err(interrupted(error))),

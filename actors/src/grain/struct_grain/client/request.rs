@@ -179,6 +179,15 @@ impl<T, E> ReadRequest<T, E> {
         Self(self.0.with(key, value))
     }
 
+    /// Keeps this read from creating a grain that is not stored, such as a deleted one. If a hook, a tick or a presence
+    /// call would store anything only because of such reads, it is undone, and they fail with
+    /// [`NotFound`](crate::ErrorCode::NotFound). Otherwise the read sees the default state, as usual.
+    ///
+    /// It has no effect on a memory grain, in an atomic call, or on a member of version 0.1.4 or earlier.
+    pub fn without_creating(self) -> Self {
+        Self(self.0.with_options(GrainRef::without_creating))
+    }
+
     pub(super) const fn untyped(&self) -> &UntypedRequest {
         &self.0.untyped
     }

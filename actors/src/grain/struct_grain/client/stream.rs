@@ -56,9 +56,16 @@ impl<T, E> StreamRequest<T, E> {
     /// complete, when this node shuts down, or with an error of the grain other than `Unavailable` and `Aborted`, such
     /// as a refusal or a denial. It keeps trying, and logs warnings, while no member has the kind or the method, as in
     /// a rolling upgrade.
+    ///
+    /// If the grain was stored, it is reopened [without creating](Self::without_creating) it, so a deletion lasts.
     #[doc(alias("reconnect", "reopen", "resubscribe"))]
     pub fn follow(self) -> Self {
         Self { on_interruption: OnInterruption::Reopen, ..self }
+    }
+
+    /// Like [`ReadRequest::without_creating`]. The error can also be the last item.
+    pub fn without_creating(self) -> Self {
+        Self { unsent: self.unsent.map(ReadRequest::without_creating), ..self }
     }
 
     /// Sets the timeout for opening the stream, including retries. The stream itself has none.

@@ -188,6 +188,11 @@ impl Changes {
         let Activation { driver, context, .. } = &*self.activation;
         self.activation.note_change(&*state);
         let stores_nothing = is_implicit && self.has_nothing_to_store(is_write_behind, current, &*state);
+        if !is_implicit {
+            driver.readers.creation.allow();
+        } else if !stores_nothing && self.activation.prevent_creation() {
+            return Ok(());
+        }
         if is_write_behind
             && !stores_nothing
             && let Some(flusher) = driver.flusher()

@@ -104,7 +104,13 @@ impl StructHandle {
     /// Does what cannot wait for the mailbox. Returns `false` if the message is answered.
     #[inline]
     fn admit(&self, envelope: &mut Envelope) -> bool {
-        !envelope.is_reserved() || self.admit_reserved(envelope)
+        if envelope.is_reserved() {
+            return self.admit_reserved(envelope);
+        }
+        if !envelope.origin.metadata.is_implicit() {
+            self.activation.driver.readers.creation.allow();
+        }
+        true
     }
 
     #[inline(never)]
@@ -113,6 +119,9 @@ impl StructHandle {
             && envelope.is(Reserved::Job)
         {
             jobs.arrived(envelope);
+        }
+        if envelope.wraps_method() {
+            self.activation.driver.readers.creation.allow();
         }
         let has_started = self.activation.view.initialized();
         let answer = match self.check_keyed_caller(envelope) {
@@ -176,13 +185,31 @@ impl StructHandle {
         if self.cell.has_reached(Phase::Draining) && self.activation.driver.pipeline.turn(|_| ()).is_none() {
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         }
+        let creation = &self.activation.driver.readers.creation;
+        if envelope.origin.metadata.must_not_create() {
+            creation.object();
+        } else if !envelope.origin.metadata.is_own() {
+            creation.allow();
+        }
         if !self.activation.view.initialized() {
             if self.activation.definition.has_hooks() {
-                self.activation.driver.request_start();
+                self.request_start(&envelope);
             }
             self.cell.begin();
         }
         self.activation.start_read(envelope, method, limit)
+    }
+
+    fn request_start(&self, read: &Envelope) {
+        if !read.origin.metadata.must_not_create() {
+            self.activation.driver.request_start();
+            return;
+        }
+        // Only a hook that was postponed can be undone without failing the other callers.
+        let mut start = Envelope::start();
+        start.origin.metadata.forbid_creation();
+        // It is rejected only if the activation is ending.
+        drop(self.cell.deliver_late(start));
     }
 }
 

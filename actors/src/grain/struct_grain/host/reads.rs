@@ -4,7 +4,7 @@
 //! the activation, the lease or a commit, gets a task. That task ends when the caller has gone, the deadline has passed
 //! or the activation has ended.
 
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::call::outcome::Outcome;
 use crate::call::queued_read::{QueuedRead, Reads};
 use crate::call::trace::{Relation, Side};
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Refused, Running};
-use crate::grain::stream::Outlet;
+use crate::grain::stream::{Outlet, not_found};
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::context::abandoned;
 use crate::grain::struct_grain::shared::definition::{Method, Shape, no_method};
@@ -204,9 +204,15 @@ impl Activation {
         });
         let presences = presence::requested_by(begun).await?;
         if presences.is_empty() {
-            return Ok(opening.start(&self.context, serve));
+            let opened = opening.start(&self.context, serve);
+            return Ok(if self.definition.has_hooks() { self.announce_record(opened) } else { opened });
         }
-        presence::start_tracked(opening, &self.context, presences, serve).await
+        let opened = presence::start_tracked(opening, &self.context, presences, serve).await;
+        if self.driver.readers.creation.is_prevented() {
+            // The end of the activation answers the reader, which does not count as an error of the method.
+            return pending().await;
+        }
+        opened.map(|opened| self.announce_record(opened))
     }
 
     /// Runs the code of a method in the context of its call, and catches its panics.
@@ -295,9 +301,11 @@ impl InFlight {
     }
 
     fn end(self, mut envelope: Envelope, ended: Result<Answer, Failure>) {
+        let is_not_found = envelope.origin.metadata.must_not_create() && self.0.driver.readers.creation.is_prevented();
         // The caller's next read must find the capacity.
         drop(self);
         match ended {
+            _ if is_not_found => envelope.reply.take().answer(Err(not_found())),
             Ok(answer) => envelope.reply.take().answer(answer),
             Err(failure) => envelope.reply.take().fail(failure),
         }

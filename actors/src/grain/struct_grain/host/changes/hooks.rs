@@ -41,7 +41,7 @@ impl Changes {
         let node = context.cluster.original_node();
         let grain = context.identity();
         if driver.has_state() {
-            if definition.on_activate.is_some() {
+            if definition.on_activate.is_some() && !self.activation.must_not_create() {
                 // In advance, because a timeout drops the hook.
                 node.failed_starts.insert(grain, self.has_stored_state());
             }
@@ -54,7 +54,11 @@ impl Changes {
             || node.singletons.contains(grain)
             || node.failed_starts.contains(grain, self.has_stored_state());
         let is_postponed = !starts_at_once && driver.pipeline.postpone_start();
-        Ok((!is_postponed).then_some(view))
+        if is_postponed {
+            return Ok(None);
+        }
+        driver.readers.creation.allow();
+        Ok(Some(view))
     }
 
     fn has_stored_state(&self) -> bool {
@@ -88,6 +92,7 @@ impl Changes {
 
         let result = context.deferring_stop(&view.scope().context, self.run_hook(hook, Payload::default(), view)).await;
         match result {
+            _ if driver.readers.creation.is_prevented() => Err(aborted()),
             // Its callers would otherwise activate and delete it in a loop.
             Ok(()) if driver.pipeline.has_deleted() && !had_record => {
                 Err(GrainError::internal(format_args!("`{}` deletes a grain that has no stored state", hook.name)))

@@ -1,0 +1,47 @@
+//! Keeps the readers of a deleted grain from creating it again through a hook, a tick or a presence call.
+
+use gristmill_core::placement::deactivation::{Cause, Start};
+use gristmill_core::stream::Pull;
+use gristmill_messages::Payload;
+
+use crate::call::Reply;
+use crate::grain::struct_grain::shared::activation::Activation;
+use crate::persistence::OpenTurn;
+
+impl Activation {
+    /// Tells the reader of a new stream if the grain has a record. A missing one then means a deletion.
+    pub(super) fn announce_record(&self, mut opened: Reply) -> Reply {
+        if self.definition.format.is_some()
+            && self.driver.pipeline.has_record()
+            && let Ok(pull) = opened.data.decode()
+        {
+            opened.data = Payload::encode(&Pull { reopen_without_creating: true, ..pull });
+        }
+        opened
+    }
+
+    /// Whether the grain has no record, and no caller wants one. A memory grain does not load its record.
+    pub(super) fn must_not_create(&self) -> bool {
+        let pipeline = &self.driver.pipeline;
+        self.driver.readers.creation.is_unwanted()
+            && self.definition.format.is_some()
+            && pipeline.is_settled()
+            && !pipeline.has_record()
+    }
+
+    /// Undoes the running turn and ends the activation, if it [must not create](Self::must_not_create) its grain.
+    /// Returns whether it has.
+    #[cold]
+    pub(super) fn prevent_creation(&self) -> bool {
+        if !self.must_not_create() || !self.driver.readers.creation.prevent() {
+            return false;
+        }
+        drop(self.driver.pipeline.turn(std::mem::take::<OpenTurn>));
+        self.context.mark_streams_not_found();
+        if let Some(handle) = self.context.cluster.activation_handle(self.context.activation) {
+            handle.end(Cause::Deleted, Start::Deferred);
+        }
+        self.driver.close();
+        true
+    }
+}
