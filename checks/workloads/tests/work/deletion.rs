@@ -217,7 +217,7 @@ async fn no_row_has_the_name_of_a_deleted_grain(world: &World, work: Work) {
     world.jump(DAY);
     world.settle().await;
 
-    // The topic is another grain, whose own name contains that of the worker.
+    // The topic is another grain, whose own name contains that of the worker. `remainder` waits for its removal.
     let is_topic = |trace: &String| trace.starts_with("gristmill/topic") && trace.matches("alice").count() == 1;
     let is_erased = async || traces_of(world, "alice").iter().all(is_topic);
     eventually(world, MINUTE, "the name is erased", is_erased).await;

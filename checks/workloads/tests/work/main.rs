@@ -23,6 +23,7 @@ mod races;
 mod recovery;
 mod recurrence;
 mod refusals;
+mod remainder;
 mod retries;
 mod statistics;
 mod unhosted;

@@ -1,0 +1,178 @@
+//! A reader that comes back does not create a deleted grain again.
+
+use futures_util::future::join_all;
+use futures_util::{Stream, StreamExt as _};
+use gristmill::calls::ReplyStream;
+use gristmill::{CallError, ClusterContext, ErrorCode, Kind, RequestError, Turn, View};
+use gristmill_testkit::World;
+use gristmill_testkit::internal::{Action, Fault, Internals as _, run_once, seeds_or};
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+
+use crate::admin::AdminApi;
+use crate::deletion::traces_of;
+use crate::harness::{DAY, MINUTE, SECOND, eventually};
+
+/// The name of a page says what writes without a caller.
+const WRITERS: [&str; 5] = ["series", "state", "tick", "presence", "write-behind"];
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Page {
+    edits: u32,
+    writes: u32,
+}
+
+#[gristmill::grain]
+impl Page {
+    #[call(on_activate)]
+    fn start(&mut self, turn: &Turn<Self>) {
+        match turn.name().as_str() {
+            "series" => drop(turn.every(DAY).send(turn.me().write())),
+            "state" => self.write(),
+            "tick" => turn.start_timer(SECOND, turn.me().write()),
+            "write-behind" => turn.start_timer(SECOND, turn.me().write_behind()),
+            _ => {}
+        }
+    }
+
+    #[call(on_deactivate)]
+    fn end(&mut self) {
+        self.write();
+    }
+
+    fn write(&mut self) {
+        self.writes += 1;
+    }
+
+    #[call(write_behind)]
+    fn write_behind(&mut self) {
+        self.write();
+    }
+
+    fn edit(&mut self) {
+        self.edits += 1;
+    }
+
+    fn writes(&self) -> u32 {
+        self.writes
+    }
+
+    async fn writes_of(&self, view: &View<Self>, name: String) -> Result<u32, CallError> {
+        PageClient::new(view, name).writes().await
+    }
+
+    fn watch(&self, view: &View<Self>) -> impl Stream<Item = u32> {
+        if view.name() == "presence" {
+            view.track_presence(view.me().write(), view.me().write());
+        }
+        view.changes().map(|page| page.edits)
+    }
+}
+
+fn run(test: impl AsyncFn(&World, &ClusterContext) + Sync) {
+    for seed in seeds_or(1) {
+        run_once(World::builder(), seed, async |world| test(world, &world.start(2, [Kind::of::<Page>()]).await).await);
+    }
+}
+
+async fn follow(context: &ClusterContext, name: &str) -> (PageClient, ReplyStream<u32>) {
+    let page = PageClient::new(context, name);
+    page.edit().await.unwrap();
+    let mut edits = page.watch().follow().await.unwrap();
+    assert_eq!(edits.next().await, Some(Ok(1)));
+    (page, edits)
+}
+
+async fn await_item(edits: &mut ReplyStream<u32>, expected: u32) {
+    timeout(MINUTE, async { while edits.next().await.unwrap().unwrap() != expected {} }).await.unwrap();
+}
+
+fn is_not_found(result: &Result<u32, CallError>) -> bool {
+    matches!(result, Err(CallError::Failed(RequestError::Rejected(error))) if error.code == ErrorCode::NotFound)
+}
+
+async fn assert_ends(edits: ReplyStream<u32>, name: &str) {
+    let items = timeout(MINUTE, edits.collect::<Vec<_>>()).await.expect(name);
+    assert!(items.last().is_some_and(is_not_found), "{name}: {items:?}");
+}
+
+#[test]
+fn follower_ends_instead_of_recreating_its_grain() {
+    run(async |world, context| {
+        for name in WRITERS {
+            let (page, mut edits) = follow(context, name).await;
+            page.as_ref().deactivate().await.unwrap();
+            sleep(2 * SECOND).await;
+            page.edit().await.unwrap();
+            await_item(&mut edits, 2).await;
+            let second = page.watch().follow().await.unwrap();
+
+            page.as_ref().delete().await.unwrap();
+            join_all([edits, second].map(|edits| assert_ends(edits, name))).await;
+        }
+        world.settle().await;
+        assert_eq!(traces_of(world, "page"), [""; 0]);
+        assert_eq!(AdminApi::new(world).get("cluster").await["problems"].to_string(), "[]");
+    });
+}
+
+#[test]
+fn follower_continues_while_nothing_is_written() {
+    run(async |world, context| {
+        let (page, mut edits) = follow(context, "quiet").await;
+        page.as_ref().delete().await.unwrap();
+        await_item(&mut edits, 0).await;
+        page.as_ref().deactivate().await.unwrap();
+        await_item(&mut edits, 0).await;
+        assert_eq!(traces_of(world, "page"), [""; 0]);
+
+        page.edit().await.unwrap();
+        await_item(&mut edits, 1).await;
+    });
+}
+
+#[test]
+fn deletion_lasts_if_all_members_crash_after_it() {
+    run(async |world, context| {
+        let (page, edits) = follow(context, "series").await;
+        page.as_ref().delete().await.unwrap();
+        world.inject(Fault::new(Action::CrashAll, 0, SECOND));
+        assert_ends(edits, "series").await;
+        assert_eq!(traces_of(world, "page"), [""; 0]);
+    });
+}
+
+#[test]
+fn only_a_plain_read_creates_a_grain() {
+    run(async |world, context| {
+        let page = PageClient::new(context, "state");
+        assert!(is_not_found(&page.writes().without_creating().await));
+        assert!(is_not_found(&page.watch().without_creating().await.map(|_| 0)));
+        for path in ["grains/page/state", "grains/page/state/data"] {
+            AdminApi::new(world).get(path).await;
+        }
+        assert_eq!(traces_of(world, "page"), [""; 0]);
+
+        // The option is not inherited.
+        assert_eq!(PageClient::new(context, "quiet").writes_of("state".into()).without_creating().await, Ok(1));
+        assert_eq!(page.writes().without_creating().await, Ok(1));
+    });
+}
+
+#[test]
+fn change_that_races_with_such_a_read_follows_the_hook() {
+    run(async |world, context| {
+        let page = PageClient::new(context, "state");
+        for delay in 0..20 {
+            let edit = async {
+                sleep(SECOND / 1000 * (delay / 2)).await;
+                if delay % 2 == 0 { page.edit().await } else { page.edit().one_way().await }
+            };
+            let (read, edited) = tokio::join!(page.writes().without_creating(), edit);
+            assert!(edited.is_ok() && (read == Ok(1) || is_not_found(&read)), "{read:?}, {edited:?}");
+            eventually(world, MINUTE, "it is stored", async || !traces_of(world, r#"edits\":1"#).is_empty()).await;
+            assert_eq!(page.writes().await, Ok(1));
+            page.as_ref().delete().await.unwrap();
+        }
+    });
+}
