@@ -62,11 +62,15 @@ function callItem(call) {
   return tag('li.call', { key: callKey(call) },
     tag('div', tag('p', callTarget(call)),
       tag('p.dim', sender && ['from ', origin(call)], sender && sent && ', ', sent && ago(sent))),
-    tag('div', tag('p', badge(status), ' ', dim(nextAttemptText(call))), tag('p.dim', notes.join(', '))),
+    tag('div', tag('p', statusBadge(call), ' ', dim(nextAttemptText(call))), tag('p.dim', notes.join(', '))),
     tag('div.details', error && tag('p.error', { dir: 'auto' }, error),
       message && tag('p.code', { dir: 'auto' }, compactValue(message)),
       pairs.length > 0 && tag('p.code.dim', { dir: 'auto' }, pairs.join(', '))),
-    tag('div.actions', action('retry', status === 'scheduled' ? 'Run now' : 'Retry now'), action('discard', 'Discard')));
+    tag('div.actions', steps > 0 && stepsButton(call),
+      status !== 'running' && action('retry', status === 'scheduled' ? 'Run now' : 'Retry now'),
+      action('discard', 'Discard')),
+    call.journal && journalView(call),
+    call.waits?.map(wait => waitView(call, wait)));
 }
 
 function searchResults(target) {
@@ -107,7 +111,7 @@ function filterForm(filter) {
   return tag('form', { id: 'filter', onsubmit },
     tag('div.switches',
       tag('div.chips', { role: 'group', 'aria-label': 'Status' },
-        chip('status', null, 'Any status'), STATUSES.map(status => chip('status', status, capital(status)))),
+        chip('status', null, 'Any status'), STATUSES.map(status => chip('status', status, statusLabel(status)))),
       tag('div.chips', { role: 'group', 'aria-label': 'Type' },
         chip('job', null, 'Both'), chip('job', 'false', 'Calls'), chip('job', 'true', 'Jobs')),
       tag('div.chips', removable('id', 'Id '), removable('until', 'Until '))),
@@ -127,7 +131,8 @@ function callsPane(target) {
       tag('p', search.at && [tag('span.strong', listed), dim(', as of ', timeTag(search.at), ' UTC. ')],
         button('.more', 'Refresh', () => searchCalls(target, filter))),
       !isSpecific && dim('Select a status to act on all that match.'),
-      tag('div.actions', all('retry', 'Retry all that match…'), all('discard', 'Discard all that match…'))),
+      tag('div.actions', filter.status !== 'running' && all('retry', 'Retry all that match…'),
+        all('discard', 'Discard all that match…'))),
     outcomeView(),
     latest.session?.has_data_access === false && search.calls.length > 0 && noDataAccess('Messages are hidden.'),
     searchResults(target),

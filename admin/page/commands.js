@@ -66,7 +66,7 @@ function confirmCalls(command, filter) {
     isEmpty: preview => preview.count === 0 && !preview.is_partial,
     label: preview => (preview && !preview.is_partial ? `${verb} ${count(preview.count, 'call')}` : verb),
     details: ({ calls, count: matches }) => [
-      tag('ul', calls.map(call => tag('li', callTarget(call), ' ', badge(call.status),
+      tag('ul', calls.map(call => tag('li', callTarget(call), ' ', statusBadge(call),
         call.message && tag('p.code.dim.clamped', { dir: 'auto' }, compactValue(call.message))))),
       matches > calls.length && tag('p.dim', `and ${integer(matches - calls.length)} more`),
     ],

@@ -1,6 +1,7 @@
 // The counts of durable calls and jobs on the overview.
 
 const STATUSES = ['refused', 'failing', 'waiting', 'scheduled', 'running'];
+const statusLabel = status => (status === 'running' ? 'Running or sleeping' : capital(status));
 const isTrouble = status => status === 'refused' || status === 'failing';
 const oldest = ({ since, status }) => (since && status !== 'scheduled' ? age(since) : '–');
 
@@ -10,7 +11,9 @@ const groupTarget = ({ kind, method, job }) => (kind == null ? dim('other kinds 
 const GROUP_COLUMNS = [{
   label: 'Kind, method and error',
   class: 'member',
-  cell: group => [mark(group.status), groupTarget(group), ' ', badge(group.status),
+  cell: group => [mark(group.status), groupTarget(group), ' ',
+    badge(group.sleeping === group.count ? 'sleeping' : group.status),
+    group.sleeping > 0 && group.sleeping < group.count && dim(` ${integer(group.sleeping)} sleeping`),
     group.error && tag('p.dim.clamped', isolated(group.error))],
 },
 { label: 'Attempts', class: 'wide', cell: group => (group.attempts ? integer(group.attempts) : '–') },
@@ -47,7 +50,9 @@ function durableView(counts) {
     const tone = isTrouble(status) && counts[status] > 0 && MARKS[status][0];
     // A zero means nothing until all calls are counted.
     const number = counts.at || counts[status] > 0 ? counts[status] : null;
-    return tag('a.tile', { href: callsUrl({ status }), class: tone }, dim(capital(status)), tag('b', integer(number)));
+    const sleeping = status === 'running' && counts.sleeping > 0 && counts.sleeping;
+    return tag('a.tile', { href: callsUrl({ status }), class: tone }, dim(capital(status)),
+      tag('b', integer(sleeping ? number - sleeping : number)), sleeping && dim(`${integer(sleeping)} sleeping`));
   };
   const [groups, backlogs] = [counts.groups ?? [], counts.backlogs ?? []];
   const troubled = groups.filter(group => isTrouble(group.status));

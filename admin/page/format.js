@@ -71,6 +71,7 @@ const MARKS = {
   waiting: ['dim', DOT],
   scheduled: ['dim', DOT],
   running: ['planned', ARROW],
+  sleeping: ['dim', DOT],
 };
 
 function mark(name) {

@@ -34,7 +34,7 @@ const LOCAL_USER: &str = "localhost";
 pub enum Role {
     /// Has read access to the state of the cluster, including grain names and error messages.
     Viewer,
-    /// Can also drain members, deactivate grains, and retry durable calls. With
+    /// Can also drain members, deactivate grains, retry durable calls, and end the sleep of a job. With
     /// [data access](User::with_data_access), can also discard durable calls and erase grains.
     Operator,
 }
@@ -53,8 +53,9 @@ impl User {
         Self { name: name.into(), role, has_data_access: false }
     }
 
-    /// Lets this user see stored data: states, collections, the arguments of durable calls, and the names of all
-    /// grains. No role includes this right. [`Admin::data_access`](crate::Admin::data_access) grants it by name.
+    /// Lets this user see stored data: states, collections, the arguments of durable calls, the results of steps, and
+    /// the names of all grains. No role includes this right.
+    /// [`Admin::data_access`](crate::Admin::data_access) grants it by name.
     #[must_use]
     pub fn with_data_access(self) -> Self {
         Self { has_data_access: true, ..self }

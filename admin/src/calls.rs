@@ -243,9 +243,7 @@ impl Action {
             (Self::Retry, Status::Failing) => "will be retried now, without waiting for the backoff.",
             (Self::Retry, Status::Scheduled) => "will run now, before the scheduled time.",
             (Self::Retry, Status::Waiting) => "will stay in order. Each grain is notified to check its inbox.",
-            (Self::Retry, Status::Running) => {
-                "will continue. Nothing changes, unless another job of the grain is failing."
-            }
+            (Self::Retry, Status::Running) => "will continue.",
             (Self::Discard, _) if call.recurrence.is_some() => {
                 "will be deleted, and no fallback is sent. A recurring call sends no further runs. \
                  This cannot be undone."

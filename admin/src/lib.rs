@@ -33,6 +33,7 @@ mod commands;
 mod document;
 mod error;
 mod grains;
+mod jobs;
 mod metrics;
 mod query;
 mod routes;

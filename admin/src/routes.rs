@@ -18,7 +18,7 @@ use crate::document::Repeats;
 use crate::error::ApiError;
 use crate::query::Parameters;
 use crate::state::{AdminState, SharedState};
-use crate::{calls, commands, document, grains, metrics};
+use crate::{calls, commands, document, grains, jobs, metrics};
 
 /// The paths of the liveness check and of the readiness check.
 pub(crate) const HEALTH_CHECKS: [[&str; 2]; 2] = [["/livez", "/alive"], ["/readyz", "/ready"]];
@@ -46,6 +46,8 @@ pub(crate) fn all(access: Access) -> Router<Arc<AdminState>> {
         .route("/api/grains/{kind}/{name}/data", get(grains::data))
         .route("/api/grains/{kind}/{name}/erase", get(grains::plan_erase).post(grains::erase))
         .route("/api/grains/{kind}/{name}/end", get(commands::plan_deactivate).post(commands::deactivate))
+        .route("/api/grains/{kind}/{name}/jobs/{id}", get(jobs::show))
+        .route("/api/grains/{kind}/{name}/jobs/{id}/wake", get(jobs::plan_wake).post(jobs::wake))
         .route("/api/members/{member}/drain", get(commands::plan_drain).post(commands::drain))
         .route("/api/members/{member}/host", get(commands::plan_host).post(commands::host))
         .route_layer(from_fn_with_state(Arc::new(access), guard))
@@ -83,6 +85,7 @@ async fn dashboard() -> impl IntoResponse {
         include_str!("../page/events.js"),
         include_str!("../page/overview.js"),
         include_str!("../page/calls.js"),
+        include_str!("../page/job.js"),
         include_str!("../page/data.js"),
         include_str!("../page/commands.js"),
         include_str!("../page/grain.js"),

@@ -6,7 +6,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Parser, Subcommand, value_parser};
 
 use self::selection::{CommandFilter, Kind};
-pub(crate) use self::selection::{Filter, OneGrain};
+pub(crate) use self::selection::{Filter, OneGrain, OneJob};
 use crate::error::EXIT_CODES;
 
 /// Monitor and operate a Gristmill cluster through the admin server of any node
@@ -51,6 +51,13 @@ pub(crate) enum Command {
     Calls {
         #[command(flatten)]
         filter: Filter,
+        #[command(flatten)]
+        page: Page,
+    },
+    /// Show a job's waits, and its steps in order (100 by default); their results need data access
+    Job {
+        #[command(flatten)]
+        job: OneJob,
         #[command(flatten)]
         page: Page,
     },
@@ -115,10 +122,20 @@ pub(crate) enum Command {
         #[command(flatten)]
         options: OperationOptions,
     },
-    /// Run durable calls and jobs now, including dead letters
+    /// Run durable calls and jobs now, including dead letters; it ends no sleep
     Retry {
         #[command(flatten)]
         calls: CommandFilter,
+        #[command(flatten)]
+        options: OperationOptions,
+    },
+    /// End a job's sleep, or let its wait time out now
+    Wake {
+        #[command(flatten)]
+        job: OneJob,
+        /// The name of the wait, if the job is in several
+        #[arg(long, value_name = "NAME", allow_hyphen_values = true)]
+        step: Option<String>,
         #[command(flatten)]
         options: OperationOptions,
     },

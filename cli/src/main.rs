@@ -51,6 +51,10 @@ fn run(Arguments { command, connection, json }: Arguments) -> Result<ExitCode, C
             let calls = List { path: "calls", filter: &filter.query(), field: "calls", default_limit: 20 };
             calls.print(client, out, page, render::calls)
         }
+        Command::Job { job, page } => {
+            let steps = List { path: &job.path(), filter: "", field: "steps", default_limit: 100 };
+            steps.print(client, out, page, render::job)
+        }
         Command::Grain { grain } => out.print(&client.get(&grain.path(), "kind")?, render::grain),
         Command::Grains { kind, page } => {
             let path = &format!("grains/{}", segment(kind.name()));
@@ -75,6 +79,9 @@ fn run(Arguments { command, connection, json }: Arguments) -> Result<ExitCode, C
         Command::Drain { member, grace, options } => Operation::Drain { member, grace }.execute(client, out, &options),
         Command::Host { member, options } => Operation::Host(member).execute(client, out, &options),
         Command::End { grain, options } => Operation::End(grain).execute(client, out, &options),
+        Command::Wake { job, step, options } => {
+            Operation::Wake { job, step, index: None }.execute(client, out, &options)
+        }
         Command::Retry { calls, options } => Operation::Retry(calls.filter).execute(client, out, &options),
         Command::Discard { calls, options } => Operation::Discard(calls.filter).execute(client, out, &options),
         Command::Erase { grain, options } => Operation::Erase(grain).execute(client, out, &options),

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::arguments::{Filter, OneGrain, OperationOptions};
+use crate::arguments::{Filter, OneGrain, OneJob, OperationOptions};
 use crate::client::AdminClient;
 use crate::error::CommandError;
-use crate::format::{segment, timestamp};
+use crate::format::{query, segment, timestamp};
 use crate::output::{Output, render_stderr};
 use crate::render;
 
@@ -27,6 +27,12 @@ pub(crate) enum Operation {
     Erase(OneGrain),
     Retry(Filter),
     Discard(Filter),
+    Wake {
+        job: OneJob,
+        step: Option<String>,
+        /// Identifies the wait that the plan has shown.
+        index: Option<String>,
+    },
 }
 
 impl Operation {
@@ -63,13 +69,18 @@ impl Operation {
             Self::Erase(grain) => format!("{}/erase", grain.path()),
             Self::Retry(filter) => format!("calls/retry?{}", filter.query()),
             Self::Discard(filter) => format!("calls/discard?{}", filter.query()),
+            Self::Wake { job, step, index } => {
+                format!("{}/wake?{}", job.path(), query([("step", step.as_deref()), ("index", index.as_deref())]))
+            }
         }
     }
 
-    /// The confirmation does not cover calls that arrive while the user reads the plan.
+    /// The confirmation does not cover calls that arrive, or a wait that begins, while the user reads the plan.
     fn limit_to(&mut self, plan: &Value) {
         if let Self::Retry(filter) | Self::Discard(filter) = self {
             filter.limit_to(timestamp(&plan["until"]));
+        } else if let Self::Wake { index, .. } = self {
+            *index = Some(plan["index"].to_string());
         }
     }
 }

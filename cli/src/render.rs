@@ -5,6 +5,7 @@ mod cluster;
 mod data;
 mod events;
 mod grain;
+mod job;
 mod load;
 mod parts;
 
@@ -13,4 +14,5 @@ pub(crate) use self::cluster::{errors, members, status};
 pub(crate) use self::data::{collections, data, names};
 pub(crate) use self::events::{event, events};
 pub(crate) use self::grain::grain;
+pub(crate) use self::job::job;
 pub(crate) use self::load::{storage, top};

@@ -2,7 +2,7 @@
 //!
 //! `describe` turns the JSON Schemas of the grain's types into shapes, and `probe` adds what the schemas omit.
 //! `compare` finds where one shape cannot read another, and `rules` decides which mismatches break an upgrade.
-//! `coverage` lists what the check cannot see.
+//! `coverage` lists what the check cannot see, and `notes` the compatible changes that need a second look.
 
 mod compare;
 mod constraints;
@@ -11,6 +11,7 @@ mod describe;
 mod file;
 mod finding;
 mod json_schema;
+mod notes;
 mod place;
 mod probe;
 mod rules;
@@ -177,15 +178,17 @@ fn verify(grain: &str, version: Version, path: &Path, setting: &str) -> Result<(
     if same.is_some() && findings.is_empty() && setting != "record" {
         return Ok(());
     }
+    let notes = records.first().map(|last| notes::added_steps(grain, &last.version, &version)).unwrap_or_default();
     if accepts != Some(true) {
         if !findings.is_empty() {
-            return Err(broken_message(grain, path, &findings));
+            return Err(broken_message(grain, path, &findings) + &notes);
         }
         if setting != "record" {
-            return Err(unrecorded_message(grain, path, &records));
+            return Err(unrecorded_message(grain, path, &records) + &notes);
         }
     }
 
+    print!("{notes}");
     let number = records.first().map_or(1, |last| last.number.saturating_add(1));
     let accepted = findings.iter().map(|finding| format!("{}: {}", finding.path, finding.problem)).collect();
     records.insert(0, Record { number, accepted, version });

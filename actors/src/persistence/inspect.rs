@@ -6,6 +6,7 @@
 mod commands;
 mod error;
 mod grain;
+mod jobs;
 mod list;
 mod remarks;
 #[cfg(test)]
@@ -13,7 +14,7 @@ mod tests;
 
 use std::time::Duration;
 
-use gristmill_core::transaction::inspection::{Filter, Item, Refusal};
+use gristmill_core::transaction::inspection::{Filter, Item, ListedStep, Refusal, StepQuery, WakeCommand};
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::{Order, StorageError};
 use prost::{Message, Oneof};
@@ -60,7 +61,7 @@ pub struct NameQuery {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct InspectRequest {
-    #[prost(oneof = "Body", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "Body", tags = "1, 2, 3, 4, 5, 10, 11")]
     body: Option<Body>,
 }
 
@@ -72,6 +73,10 @@ enum Body {
     Command(CallCommand),
     #[prost(message, tag = "3")]
     Grain(GrainQuery),
+    #[prost(message, tag = "10")]
+    Steps(StepQuery),
+    #[prost(message, tag = "11")]
+    Wake(WakeCommand),
     #[prost(message, tag = "4")]
     Names(NameQuery),
     #[prost(message, tag = "5")]
@@ -87,6 +92,10 @@ pub(crate) struct InspectResponse {
     calls: Option<CallPage>,
     #[prost(message, optional, tag = "5")]
     changed: Option<Changed>,
+    #[prost(message, repeated, tag = "14")]
+    steps: Vec<ListedStep>,
+    #[prost(bool, tag = "15")]
+    is_woken: bool,
     #[prost(message, optional, tag = "6")]
     grain: Option<GrainData>,
     #[prost(string, repeated, tag = "7")]
@@ -112,6 +121,16 @@ impl Inspector {
     /// Checks that a command with this filter would discard one of its matches.
     pub fn check_discard(&self, filter: &Filter, item: &Item) -> Result<(), Refusal> {
         check_discard(&self.0, filter, item)
+    }
+
+    /// Returns some records of a job, in order.
+    pub async fn steps(&self, query: StepQuery) -> Result<Vec<ListedStep>, InspectError> {
+        Ok(self.ask(Body::Steps(query)).await?.steps)
+    }
+
+    /// Ends a wait of a job. Returns `false` if the job has changed since it was listed.
+    pub async fn wake(&self, command: WakeCommand) -> Result<bool, InspectError> {
+        Ok(self.ask(Body::Wake(command)).await?.is_woken)
     }
 
     /// Returns what a grain has stored, without activating it.
@@ -174,7 +193,7 @@ impl InspectRequest {
 
 impl Body {
     const fn timeout(&self) -> Duration {
-        if matches!(self, Self::Command(_) | Self::Erase(_)) { COMMAND_TIMEOUT } else { READ_TIMEOUT }
+        if matches!(self, Self::Command(_) | Self::Wake(_) | Self::Erase(_)) { COMMAND_TIMEOUT } else { READ_TIMEOUT }
     }
 
     async fn answer(self, cluster: &ClusterContext, storage: &Store) -> Result<InspectResponse, InspectError> {
@@ -182,6 +201,8 @@ impl Body {
         match self {
             Self::Calls(query) => response.calls = Some(query.answer(storage).await?),
             Self::Command(command) => response.changed = Some(command.execute(cluster, storage).await?),
+            Self::Steps(query) => response.steps = jobs::steps(storage, query).await?,
+            Self::Wake(command) => response.is_woken = jobs::wake(cluster, storage, command).await?,
             Self::Grain(query) => {
                 check_grain(&query.grain)?;
                 response.grain = Some(query.answer(storage).await?);

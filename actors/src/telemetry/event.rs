@@ -64,6 +64,8 @@ pub enum Operation {
     DiscardCalls(String),
     /// Delete the stored data of this grain.
     Erase(ClusterIdentity),
+    /// End the wait of a job that this text describes.
+    WakeJob(String),
 }
 
 /// An event observed by this node.

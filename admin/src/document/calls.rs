@@ -10,6 +10,7 @@ use gristmill::report::internal::{
 use serde_json::{Map, Value, json};
 
 use super::format::{extended, time};
+use super::job::wait;
 use super::value::value;
 use crate::view::ClusterView;
 
@@ -64,6 +65,7 @@ impl DurableCalls {
         let counts = STATUSES.into_iter().map(|status| (status_name(status), self.summary.count(status)));
         let details = json!({
             "at": self.at.map(time),
+            "sleeping": self.summary.groups.iter().map(|group| group.sleeping).sum::<u64>(),
             "groups": self.summary.groups.iter().map(group).collect::<Value>(),
             "backlogs": self.summary.backlogs.iter().map(backlog).collect::<Value>(),
             "topics": self.summary.topics.iter().map(topic_backlog).collect::<Value>(),
@@ -104,6 +106,8 @@ pub(crate) fn call(item: &Item) -> Value {
         "attempts": item.attempts,
         "error": non_empty(&item.error),
         "steps": item.is_job.then_some(item.steps),
+        "is_sleeping": item.is_sleeping,
+        "waits": item.waits.iter().map(wait).collect::<Value>(),
         "has_fallback": item.has_fallback,
         "recurrence": item.recurrence,
         "message": item.message.as_ref().map(value),
@@ -134,6 +138,7 @@ fn group(group: &Group) -> Value {
         "method": method,
         "error": error_text(group),
         "count": group.count,
+        "sleeping": group.sleeping,
         "since": time(group.since),
         "attempts": group.attempts,
         "name": non_empty(&group.grain.identity),

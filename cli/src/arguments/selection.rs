@@ -43,10 +43,20 @@ pub(crate) struct Kind {
     kind: Option<String>,
 }
 
+#[derive(Args)]
+#[group(skip)]
+pub(crate) struct OneJob {
+    #[command(flatten)]
+    grain: OneGrain,
+    /// The job's id, which `gristmill calls KIND/NAME` shows
+    #[arg(long, value_parser = NonEmpty::new())]
+    id: String,
+}
+
 /// An empty value is an error, so that an unset shell variable does not select everything.
 #[derive(Args)]
 pub(crate) struct Filter {
-    /// Only those with this status; refused ones are the dead letters
+    /// Only those with this status; refused ones are the dead letters, and running jobs include sleeping ones
     #[arg(long, value_parser = ["refused", "failing", "scheduled", "waiting", "running"])]
     status: Option<String>,
     #[command(flatten)]
@@ -90,6 +100,12 @@ impl OneGrain {
     pub(crate) fn path(&self) -> String {
         let [kind, name] = self.grain.parts().map(|part| segment(part.unwrap_or_default()));
         format!("grains/{kind}/{name}")
+    }
+}
+
+impl OneJob {
+    pub(crate) fn path(&self) -> String {
+        format!("{}/jobs/{}", self.grain.path(), segment(&self.id))
     }
 }
 

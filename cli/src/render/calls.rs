@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::parts::{NO_STORAGE, field, stored, texts, time_field};
-use crate::format::{list, rate, relative, text};
+use crate::format::{list, rate, relative, text, time};
 use crate::output::Column::{Left, Right};
 use crate::output::Style::{self, Bad, Heading, Plain, Warning};
 use crate::output::TextBuffer;
@@ -33,6 +33,7 @@ pub(crate) fn call_counts(buffer: &mut TextBuffer, document: &Value) {
 fn groups(buffer: &mut TextBuffer, counts: &Value, now: &Value) {
     let row = |it: &Value| {
         let [status, count, kind, method] = texts(it, ["status", "count", "kind", "method"]);
+        let status = status + &sleeping(it);
         let [attempts, error] = texts(it, ["attempts", "error"]);
         (style(it, Plain), [status, noun(it).into(), count, kind, method, relative(&it["since"], now), attempts, error])
     };
@@ -95,10 +96,12 @@ pub(crate) fn message(buffer: &mut TextBuffer, document: &Value) {
 
 pub(super) fn totals(counts: &Value) -> String {
     ["refused", "failing", "waiting", "scheduled", "running"].map(|it| format!("{} {it}", text(&counts[it]))).join(", ")
+        + &sleeping(counts)
 }
 
 pub(super) fn call(buffer: &mut TextBuffer, call: &Value, now: &Value) {
     let [status, method, id, attempts] = texts(call, ["status", "method", "id", "attempts"]);
+    let status = if call["is_sleeping"] == true { "sleeping" } else { &status };
     buffer.paragraph(style(call, Heading), &format!("{status} {} {method} of {}", noun(call), shell::grain(call)));
     field(buffer, "id", &shell::quoted(&id));
     field(buffer, "sender", &shell::grain(&call["sender"]));
@@ -114,6 +117,14 @@ pub(super) fn call(buffer: &mut TextBuffer, call: &Value, now: &Value) {
     for name in ["topic", "behind", "steps", "error"].into_iter().filter(|name| !call[name].is_null()) {
         field(buffer, name, &text(&call[name]));
     }
+    for wait in list(&call["waits"]) {
+        let (verb, object) = match wait["has_condition"].as_bool() {
+            Some(true) => ("waits", "for the condition"),
+            Some(false) => ("sleeps", "in"),
+            None => ("waits", "in"),
+        };
+        field(buffer, verb, &format!("{object} {} {}", wait["step"], deadline(&wait["until"], now)));
+    }
     if call["recurrence"].is_string() {
         field(buffer, "repeats", &text(&call["recurrence"]));
     }
@@ -126,6 +137,19 @@ pub(super) fn call(buffer: &mut TextBuffer, call: &Value, now: &Value) {
     if call["metadata"].as_object().is_some_and(|it| !it.is_empty()) {
         field(buffer, "metadata", &text(&call["metadata"]));
     }
+}
+
+pub(super) fn deadline(until: &Value, now: &Value) -> String {
+    if until.is_null() {
+        "without a timeout".into()
+    } else {
+        format!("until {} ({})", time(until), relative(until, now))
+    }
+}
+
+/// What follows a count of running jobs.
+fn sleeping(counts: &Value) -> String {
+    counts["sleeping"].as_u64().filter(|count| *count > 0).map(|it| format!(" ({it} sleeping)")).unwrap_or_default()
 }
 
 fn noun(call: &Value) -> &'static str {

@@ -152,7 +152,8 @@ impl Wallet {
         Ok(())
     }
 
-    async fn remind(job: &Job<Self>, _memo: String) {
+    async fn remind(job: &Job<Self>, memo: String) {
+        job.step("draft", |_| async { Ok(memo) }).await;
         job.sleep("grace", DAY).await;
     }
 

@@ -11,6 +11,7 @@ mod errors;
 mod follow;
 mod health;
 mod incidents;
+mod jobs;
 mod limits;
 mod metrics;
 mod node;

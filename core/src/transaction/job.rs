@@ -32,15 +32,19 @@ mod failures;
 mod journal;
 mod map;
 mod message;
+mod operator;
 mod order;
+mod patch;
 mod pending;
 mod plan;
 mod races;
 mod refused;
+mod schema;
 mod suspicion;
 mod table;
 #[cfg(test)]
 mod tests;
+mod waits;
 
 pub use self::atomic_step::{AtomicStep, StepPart, UnrecordedCall};
 pub use self::calls::OpenCall;
@@ -53,11 +57,14 @@ pub use self::message::{
     Divergence, Heartbeat, JobId, Message, Position, RecordedParts, Refusals, Reply, Request, Runner, Step, StepKind,
 };
 pub use self::order::StepOrder;
+pub use self::patch::Patch;
 pub use self::pending::PendingJob;
 pub use self::plan::{HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Plan, Planner, Runners};
 pub use self::refused::RefusedSteps;
+pub use self::schema::{ListedStep, OpenWait, OtherWaits, StepEvent, StepQuery, WakeCommand};
 pub use self::suspicion::Suspicion;
 pub(crate) use self::table::StartedJob;
 pub use self::table::{Admission, JobError, JobTurn, Jobs, WAKE_INTERVAL, wake_up_id};
+pub use self::waits::{MAX_DEADLINE, Records};
 pub use super::stored::format::{JOB, MAX_STEPS};
 pub use crate::work::concurrency::MAX_JOBS;

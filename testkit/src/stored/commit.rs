@@ -150,6 +150,9 @@ impl<'a> Row<'a> {
             (RowKind::JobFailures, Some(_)) => "records the failure of a job".into(),
             (RowKind::JobStep, Some(value)) => {
                 let step = Step::decode(value.clone()).ok()?;
+                if let Some(patch) = step.patch_name() {
+                    return Some(format!("records the patch {patch:?}"));
+                }
                 let what = if step.is_timeout() {
                     "the timeout of"
                 } else if step.is_deadline {

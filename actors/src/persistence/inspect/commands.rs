@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use gristmill_core::transaction::inspection::{Command, Filter, Listed};
-use gristmill_core::transaction::job::{self, JOB};
+use gristmill_core::transaction::inspection::{Command, Filter, Listed, Refusal};
+use gristmill_core::transaction::job::Position;
 use gristmill_core::transaction::keys;
 use gristmill_storage::Commit;
 use prost::Message;
 use tokio::time::{Instant, timeout_at};
 
 use super::error::InspectError;
+use super::jobs;
 use super::list::{Match, search};
 use super::remarks;
 use crate::node::context::ClusterContext;
@@ -119,6 +120,10 @@ impl CallCommand {
                 Err(refusal) => {
                     changed.skipped += 1;
                     changed.refusal = Some(refusal.to_string());
+                    // Its retry still ends the backoffs of the grain's other jobs.
+                    if refusal == Refusal::JobIsNotFailing && found.entry.call.failures > 0 {
+                        permitted.push(found);
+                    }
                 }
             }
         }
@@ -147,7 +152,7 @@ impl CallCommand {
                 changed.skipped = (calls.len() as u64).saturating_sub(changed.count);
             }
             if self.discards {
-                self.discard_jobs(cluster, &jobs, &mut changed).await
+                self.discard_jobs(cluster, storage, &jobs, &mut changed).await
             } else {
                 retry_jobs(storage, &jobs, &mut changed).await
             }
@@ -171,23 +176,14 @@ impl CallCommand {
     async fn discard_jobs(
         &self,
         cluster: &ClusterContext,
+        storage: &Store,
         jobs: &[&Match],
         changed: &mut Changed,
     ) -> Result<(), InspectError> {
-        let Some(Match { item, .. }) = jobs.first() else { return Ok(()) };
-        let grain = cluster.grain(item.grain.clone()).idempotent();
         for job in jobs {
             // A job that was selected because it fails is spared if it has recovered.
             let failures = if self.filter.status.is_some() { job.item.attempts } else { 0 };
-            let message = job::Message {
-                job: job.item.id.clone(),
-                position: job::Position { steps: job.item.steps, failures },
-                request: Some(job::Request::Discard(())),
-                ..job::Message::default()
-            };
-            let reply = grain.request_encoded(JOB, message.encode_to_vec().into()).await?;
-            let is_discarded = reply.data.decode().ok().and_then(|reply: job::Reply| reply.is_discarded);
-            if is_discarded.ok_or_else(InspectError::older_version)? {
+            if jobs::discard(cluster, storage, &job.item, Position { steps: job.item.steps, failures }).await? {
                 changed.count += 1;
             } else {
                 changed.skipped += 1;
@@ -200,12 +196,13 @@ impl CallCommand {
 /// The matches are jobs of one grain, or its wake-up.
 async fn retry_jobs(storage: &Store, jobs: &[&Match], changed: &mut Changed) -> Result<(), InspectError> {
     let Some(Match { entry: wake_up, .. }) = jobs.first() else { return Ok(()) };
+    let count = jobs.iter().filter(|job| job.item.check_retry().is_ok()).count() as u64;
     // Any turn may rewrite the wake-up, but it exists for as long as the grain has jobs.
     if storage.first_rows(keys::only(wake_up.key.clone()), 1).await?.is_empty() {
-        changed.skipped += jobs.len() as u64;
+        changed.skipped += count;
     } else {
         storage.commit(&Commit::new(None, wake_up.end_backoffs(wall_clock()))).await?;
-        changed.count += jobs.len() as u64;
+        changed.count += count;
     }
     Ok(())
 }

@@ -8,13 +8,14 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use gristmill_core::topic::log::messages_after;
 use gristmill_core::transaction::inspection::{Filter, Item};
-use gristmill_core::transaction::job::Jobs;
+use gristmill_core::transaction::job::{Jobs, MAX_STEPS, Records};
 use gristmill_core::transaction::subscription::DeferredMessage;
 use gristmill_core::transaction::{Entry, keys};
 use prost::Message;
 use tokio::time::Instant;
 
 use super::error::InspectError;
+use super::jobs::add_waits;
 use crate::node::store::Store;
 use crate::runtime::clock::wall_clock;
 
@@ -31,6 +32,12 @@ const CONCURRENT_READS: usize = 16;
 
 /// Reading the jobs of a grain counts as this many rows.
 const ROWS_PER_GRAIN: usize = 20;
+
+/// A larger page is only counted, so it lacks the waits of its jobs.
+const MAX_PAGE_WITH_WAITS: u32 = 500;
+
+/// How far a list of several jobs searches for waits that the last record does not name.
+const WAIT_SEARCH_DEPTH: u32 = 16;
 
 /// The size of one message or row in a response.
 pub(super) const MAX_VALUE_BYTES: usize = 64 * 1024;
@@ -84,7 +91,8 @@ pub(super) struct Match {
 
 impl CallQuery {
     pub(super) async fn answer(self, storage: &Store) -> Result<CallPage, InspectError> {
-        let (matches, mut next) = search(storage, &self.filter, self.after, self.limit as usize).await?;
+        let (mut matches, mut next) = search(storage, &self.filter, self.after.clone(), self.limit as usize).await?;
+        self.add_waits(storage, &mut matches).await?;
         let mut items = Vec::new();
         let mut bytes = 0;
         for mut found in matches {
@@ -104,6 +112,22 @@ impl CallQuery {
             items.push(found.item);
         }
         Ok(CallPage { items, next })
+    }
+
+    async fn add_waits(&self, storage: &Store, matches: &mut [Match]) -> Result<(), InspectError> {
+        let depth = if self.filter.id.is_some() { MAX_STEPS } else { WAIT_SEARCH_DEPTH };
+        for chunk in matches.chunks_mut(CONCURRENT_READS) {
+            let mut reads = Vec::new();
+            for job in chunk.iter_mut().filter(|it| it.entry.is_wake_up() && it.is_started_job()) {
+                if self.limit <= MAX_PAGE_WITH_WAITS {
+                    reads.push(add_waits(storage, &mut job.item, depth));
+                } else {
+                    job.item.add_waits(&Records::default(), wall_clock());
+                }
+            }
+            try_join_all(reads).await?;
+        }
+        Ok(())
     }
 }
 

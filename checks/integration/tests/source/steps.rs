@@ -10,8 +10,9 @@ use crate::{read_files, repository};
 
 const MACRO: &str = "macros/src/struct_grain/steps.rs";
 
-/// The public methods of `Job` that record nothing.
-const NO_STEPS: [&str; 8] = ["__is_dry_run", "cluster", "due", "identity", "me", "metadata", "name", "removed_steps"];
+/// The public methods of `Job` that record no step.
+const NO_STEPS: [&str; 9] =
+    ["__is_dry_run", "cluster", "due", "identity", "me", "metadata", "name", "patched", "removed_steps"];
 
 fn public_methods_of_job() -> BTreeSet<String> {
     let files = read_files("actors/src", "rs").into_iter().filter(|file| file.text.contains("Job<"));

@@ -34,6 +34,7 @@ pub(crate) const FEATURE: Feature = Feature {
         operation!(retry_refused_call).rarity(4),
         operation!(discard_dead_job).rarity(4),
         operation!(retry_and_discard_failing_job).rarity(4),
+        operation!(wake_job).rarity(4),
         operation!(approve_idle_job).rarity(10),
     ],
     final_operations: &[],
@@ -178,6 +179,17 @@ async fn retry_and_discard_failing_job(mut caller: Caller) {
     sleep(SHORT_JOB).await;
     let status = caller.random.pick(&[Status::Failing, Status::Running]);
     operator::discard(&caller, job.target, status).await;
+}
+
+async fn wake_job(mut caller: Caller) {
+    let steps = [Instruction::Sleep(caller.random.milliseconds(100..3_000)), update(&mut caller)];
+    let job = job_with(&mut caller, steps);
+    start(&mut caller, &job).await;
+    sleep(SHORT_JOB).await;
+    if caller.random.one_in(2) {
+        caller.deactivate(job.target).await;
+    }
+    operator::wake(&caller, &job).await;
 }
 
 /// The approval comes after all other operations, so only the wake-up can resume the job after its crash.

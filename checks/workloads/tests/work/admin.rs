@@ -25,8 +25,12 @@ pub(crate) struct Response {
 
 impl AdminApi {
     pub(crate) fn new(world: &World) -> Self {
+        Self::of_user(world, User::new("oncall", Role::Operator).with_data_access())
+    }
+
+    pub(crate) fn of_user(world: &World, user: User) -> Self {
         let admin = Admin::new(&world.client_config().unwrap());
-        let router = admin.login(|_| Some(User::new("oncall", Role::Operator).with_data_access())).router().unwrap();
+        let router = admin.login(move |_| Some(user.clone())).router().unwrap();
         Self { world: world.clone(), router }
     }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 
 use crate::transaction::changes::{Changes, DurableCallStatus, Entry};
-use crate::transaction::job::{JOB, Jobs, StartedJob};
+use crate::transaction::job::{JOB, Jobs, OpenWait, Records, StartedJob, WAKE_INTERVAL};
 use crate::transaction::retry;
 use crate::transaction::series::Series;
 use crate::transaction::stored::commit::RowChange;
@@ -90,6 +90,12 @@ pub struct Item {
     /// The rule of a recurring call.
     #[prost(string, optional, tag = "18")]
     pub recurrence: Option<String>,
+    /// The waits of a started job, by their deadlines.
+    #[prost(message, repeated, tag = "20")]
+    pub waits: Vec<OpenWait>,
+    /// The job does nothing but wait. Before [`add_waits`](Self::add_waits), it only says that no step is running.
+    #[prost(bool, tag = "21")]
+    pub is_sleeping: bool,
 }
 
 /// The beginning of a stored value, or all of it.
@@ -156,11 +162,19 @@ impl Item {
         jobs.iter().map(Self::of_job).collect()
     }
 
+    /// Completes the item of a started job.
+    pub fn add_waits(&mut self, records: &Records, now: u64) {
+        self.waits = records.waits();
+        let runs_no_step = self.is_sleeping || self.status() == Status::Running && records.end_with_only_wait();
+        self.is_sleeping = runs_no_step && self.waits.first().is_some_and(|it| it.until.is_none_or(|end| now < end));
+    }
+
     fn of_job(job: &StartedJob) -> Self {
         let progress = job.progress;
         let item = Self { is_job: true, steps: progress.position.steps, ..Self::new(&job.call) };
         let Some(failing) = job.failing() else {
-            return Self { status: Status::Running.into(), since: job.call.waits_since(), ..item };
+            let is_sleeping = progress.runner.is_none();
+            return Self { status: Status::Running.into(), since: job.call.waits_since(), is_sleeping, ..item };
         };
         Self {
             status: Status::Failing.into(),
@@ -173,13 +187,15 @@ impl Item {
     }
 
     /// What the wake-up of a grain tells about its jobs: the one that has failed most often, or that none is failing.
-    pub(super) fn of_wake_up(call: &StoredCall) -> Self {
+    pub(super) fn of_wake_up(call: &StoredCall, now: u64) -> Self {
         let item = Self { is_job: true, since: call.sent, attempts: call.failures, ..Self::new(call) };
+        // The second interval allows for the difference between two clocks.
+        let is_sleeping = call.next > wall_time::after(now, 2 * WAKE_INTERVAL);
         match Jobs::failing_in(call) {
             Some((method, error)) => {
                 Self { status: Status::Failing.into(), method: method.into(), error: error.into(), ..item }
             }
-            None => Self { status: Status::Running.into(), method: String::new(), ..item },
+            None => Self { status: Status::Running.into(), method: String::new(), is_sleeping, ..item },
         }
     }
 

@@ -21,6 +21,8 @@ pub enum Refusal {
     ChangesSubscription,
     #[error("the grain may have subscribed again since this `unsubscribe`: discard it instead")]
     OutdatedUnsubscription,
+    #[error("a retry only ends backoffs, and the job is not failing: to end its sleep, use `gristmill wake`")]
+    JobIsNotFailing,
 }
 
 impl Item {
@@ -54,11 +56,14 @@ impl Item {
         }
     }
 
-    /// Checks that this call may run out of order.
+    /// Checks that this call may run out of order, and that a retry does something for it.
     ///
     /// # Errors
     /// The call must not be sent again.
     pub fn check_retry(&self) -> Result<(), Refusal> {
+        if self.status() == Status::Running {
+            return Err(Refusal::JobIsNotFailing);
+        }
         if self.grain.kind == STORED_TOPIC_KIND && self.method == UNSUBSCRIBE && self.status() == Status::Refused {
             return Err(Refusal::OutdatedUnsubscription);
         }

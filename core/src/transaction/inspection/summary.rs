@@ -78,6 +78,9 @@ pub struct Group {
     /// The highest age of a call when it was counted. Unlike `since`, it holds even if that call has run meanwhile.
     #[prost(uint64, tag = "10")]
     pub waited: u64,
+    /// The part of `count` that stands for grains whose jobs only wait.
+    #[prost(uint64, tag = "12")]
+    pub sleeping: u64,
 }
 
 /// The waiting calls of a grain.
@@ -116,7 +119,8 @@ impl Summary {
             self.add_topic(TopicBacklog { waited, ..TopicBacklog::clone(backlog) });
         }
 
-        let item = Item::of_call(entry, now).unwrap_or_else(|| Item::of_wake_up(&entry.call));
+        let item = Item::of_call(entry, now).unwrap_or_else(|| Item::of_wake_up(&entry.call, now));
+        let sleeping = item.is_sleeping.into();
         let Item { status, is_job, grain, method, mut error, since, attempts, .. } = item;
         let waited = now.saturating_sub(since);
         if status == i32::from(Status::Waiting) {
@@ -132,7 +136,19 @@ impl Summary {
         }
         let is_prefix = error.len() > MAX_ERROR_BYTES;
         error.truncate(error.floor_char_boundary(MAX_ERROR_BYTES));
-        self.add_group(Group { status, is_job, grain, method, error, is_prefix, count: 1, since, attempts, waited });
+        self.add_group(Group {
+            status,
+            is_job,
+            grain,
+            method,
+            error,
+            is_prefix,
+            count: 1,
+            since,
+            attempts,
+            waited,
+            sleeping,
+        });
     }
 
     /// Adds the calls of other slots or tables.
@@ -213,8 +229,8 @@ impl Summary {
             match similar.map(|known| common_words(&known.error, &group.error)).max() {
                 Some(length) => group.error.truncate(length),
                 None => {
-                    let Group { status, count, since, attempts, waited, .. } = group;
-                    group = Group { status, count, since, attempts, waited, ..Group::default() };
+                    let Group { status, count, since, attempts, waited, sleeping, .. } = group;
+                    group = Group { status, count, since, attempts, waited, sleeping, ..Group::default() };
                 }
             }
             group.is_prefix = true;
@@ -256,6 +272,7 @@ impl Group {
         }
         self.waited = self.waited.max(other.waited);
         self.count += other.count;
+        self.sleeping += other.sleeping;
         self.attempts = self.attempts.max(other.attempts);
     }
 }

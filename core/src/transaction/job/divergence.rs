@@ -32,6 +32,8 @@ pub struct ExpectedSteps {
 struct Uses {
     recorded: u32,
     reached: u32,
+    /// The index of its last record.
+    last: u32,
 }
 
 impl ExpectedSteps {
@@ -42,7 +44,7 @@ impl ExpectedSteps {
     }
 
     /// Stops expecting the records with this name.
-    pub fn remove(&mut self, name: &str) {
+    pub(super) fn remove(&mut self, name: &str) {
         self.unreached.remove(name);
     }
 
@@ -80,9 +82,15 @@ impl ExpectedSteps {
         Some(format!("the replay did not reach the recorded {steps}"))
     }
 
-    pub(super) fn add(&mut self, record: &Step) {
+    /// Whether a record at this index or a later one is not reached yet.
+    pub(super) fn has_record_from(&self, index: u32) -> bool {
+        self.unreached.values().any(|uses| uses.last >= index)
+    }
+
+    pub(super) fn add(&mut self, record: &Step, index: u32) {
         let uses = self.unreached.entry(record.name.clone()).or_default();
         uses.recorded = uses.recorded.max(record.number.saturating_add(1));
+        uses.last = index;
     }
 
     pub(super) fn reach(&mut self, step: &Step, recorded: StepKind) {

@@ -20,8 +20,10 @@ use super::calls::OpenCall;
 use super::divergence::ExpectedSteps;
 use super::message::{JobId, RecordedParts, Step, StepKind};
 use super::order::{Closed, Place, StepOrder};
+use super::patch::Patch;
 use super::races::Races;
 use super::refused::RefusedSteps;
+use super::waits::Deadlines;
 use crate::transaction::stored::commit::Rows;
 use crate::transaction::stored::format::{MAX_STEPS, StoredCall, hash_128};
 use crate::transaction::stored::keys;
@@ -43,6 +45,7 @@ pub struct Journal {
     /// What an operator's retry would run again.
     pub refused: RefusedSteps,
     races: Races,
+    deadlines: Deadlines,
     open_calls: BTreeMap<StepKey, OpenCall>,
     recorded: BTreeMap<StepKey, Record>,
     uses: BTreeMap<String, u32>,
@@ -112,13 +115,14 @@ impl Journal {
                 continue;
             }
             journal.refused.recorded(&step, index, None);
+            journal.deadlines.add(&step, index);
             if !step.is_timeout() {
                 journal.order.expect(index);
-                journal.expected.add(&step);
+                journal.expected.add(&step, index);
             }
             // Any record of version 0.1.2 may have won a race, whose losers a replay has to reach too.
             let is_concurrent = step.is_concurrent || step.kind() == StepKind::Unknown;
-            let place = Place { index, is_concurrent };
+            let place = Place { index, is_concurrent, is_in_order: step.is_in_order };
             let key = StepKey::of(&step);
             journal.recorded.insert(key, Record { place, kind: step.kind(), value: step.value, parts: step.parts });
         }
@@ -127,7 +131,7 @@ impl Journal {
 
     /// Opens the next step with this name, and returns it without a value. `None` while another one has the name.
     pub fn open(&mut self, name: &str, kind: StepKind) -> Option<Step> {
-        if self.order.is_open(name) {
+        if self.order.open_number(name).is_some() {
             return None;
         }
         let uses = self.uses.entry(name.into()).or_default();
@@ -145,11 +149,47 @@ impl Journal {
 
         let mut recorded_kind = result.map_or(StepKind::Unknown, |record| record.kind);
         if let Some(deadline) = self.recorded.get(&StepKey { is_deadline: true, ..key }) {
-            self.order.skip(deadline.place.index);
+            self.order.skip(name, deadline.place);
             recorded_kind = StepKind::Wait;
+            if result.is_none() {
+                self.deadlines.insert(&step, deadline.place.index);
+            }
         }
         self.expected.reach(&step, recorded_kind);
         Some(step)
+    }
+
+    /// Answers the next use of the patch with this name.
+    pub fn patch(&mut self, name: &str) -> Patch {
+        let mut record = Step::of_patch(name);
+        let uses = self.uses.entry(record.name.clone()).or_default();
+        record.number = !*uses;
+        *uses += 1;
+
+        if self.recorded.contains_key(&StepKey::of(&record)) {
+            Patch::Recorded
+        } else if self.has_record_ahead() {
+            Patch::Skipped
+        } else {
+            Patch::New(record)
+        }
+    }
+
+    /// Notes that this version has no step with this name, on purpose.
+    pub fn remove_step(&mut self, name: &str) {
+        self.expected.remove(name);
+        self.deadlines.remove(name);
+    }
+
+    /// Adds to a record what else the job is doing. The function must have polled all its branches by now.
+    pub fn annotate(&self, record: &mut Step) {
+        record.is_concurrent |= self.order.is_concurrent(record);
+        record.is_in_order = !self.has_record_ahead();
+        record.other_waits = self.deadlines.other_waits(record);
+    }
+
+    fn has_record_ahead(&self) -> bool {
+        self.expected.has_record_from(self.order.position)
     }
 
     /// Notes that the next step with this name is a call.
@@ -202,7 +242,7 @@ impl Journal {
     pub fn overtaking_call(&self, step: &Step) -> Option<String> {
         let is_awaited = |step: &Step| self.order.open_steps().any(|open| open == (step.name.as_str(), step.number));
         let mut calls = self.open_calls.values().filter(|call| call.has_run_here && is_awaited(&call.step)).peekable();
-        let first = *calls.peek()?;
+        let first = *calls.peek().filter(|_| step.patch_name().is_none())?;
         calls.all(|call| call.step.name != step.name).then(|| first.step.name.clone())
     }
 
@@ -216,6 +256,9 @@ impl Journal {
     /// Notes that this attempt has stored a record.
     pub fn stored(&mut self, step: &Step, index: u32) {
         self.order.recorded(step, index);
+        if self.order.open_number(&step.name) == Some(step.number) {
+            self.deadlines.add(step, index);
+        }
         let call = self.open_calls.remove(&StepKey::of(step));
         if !step.is_deadline {
             self.races.recorded(step.clone(), index, call.is_some());
@@ -255,6 +298,9 @@ impl Journal {
     /// # Errors
     /// The attempt must fail, because it would take another branch than an earlier one.
     pub fn close(&mut self, name: &str) -> Result<(), DroppedResult> {
+        if let Some(number) = self.order.open_number(name) {
+            self.deadlines.close(name, number);
+        }
         let returned = self.order.returned(name);
         self.refused.close(name, returned);
         if let Some(number) = returned {
@@ -278,13 +324,21 @@ impl Journal {
             }
             let value = wall_time::millis(elapsed).to_string().into();
             let record = Step { name: key.name, number: key.number, value, ..Step::default() };
-            // If the journal is full, the next step ends the job.
-            if self.reserve(&record) {
-                self.order.await_decision();
+            if self.reserve_decision(&record) {
                 records.push(record);
             }
         }
         records
+    }
+
+    /// Lets no step begin until this timeout or patch is stored. Returns false if the journal is full, in which case
+    /// the next step ends the job.
+    pub fn reserve_decision(&mut self, record: &Step) -> bool {
+        let has_room = self.reserve(record);
+        if has_room {
+            self.order.await_decision();
+        }
+        has_room
     }
 
     /// Whether another step may begin.

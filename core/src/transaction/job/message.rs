@@ -7,6 +7,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use gristmill_messages::MemberId;
 
+use super::schema::OtherWaits;
+
 /// The id of the call that has started a job.
 pub type JobId = Bytes;
 
@@ -59,6 +61,15 @@ pub struct Step {
     /// The parts of an atomic call, if they are known. Version 0.1.4 ignores and drops them.
     #[prost(message, optional, boxed, tag = "8")]
     pub parts: Option<Box<RecordedParts>>,
+    /// Its attempt had no record ahead of it, so this step was not added before an earlier one.
+    #[prost(bool, tag = "9")]
+    pub is_in_order: bool,
+    /// `None` if they are unknown, or if there is none and the step is not concurrent.
+    #[prost(message, optional, boxed, tag = "10")]
+    pub other_waits: Option<Box<OtherWaits>>,
+    /// In the record of a deadline: whether the wait is an `until`. Version 0.1.4 omits it.
+    #[prost(bool, optional, tag = "11")]
+    pub has_condition: Option<bool>,
 }
 
 /// Identifies the parts whose results an [atomic step](super::AtomicStep) has recorded.
@@ -116,7 +127,7 @@ pub struct Message {
     #[prost(message, required, tag = "3")]
     pub position: Position,
     /// What the sender asks for.
-    #[prost(oneof = "Request", tags = "4, 5, 6, 7, 8, 9, 10, 12, 13")]
+    #[prost(oneof = "Request", tags = "4, 5, 6, 7, 8, 9, 10, 12, 13, 17")]
     pub request: Option<Request>,
     /// With [`Request::Failed`], the [ids](Step::id) of the steps whose work has begun and not succeeded.
     #[prost(fixed64, repeated, tag = "11")]
@@ -130,6 +141,9 @@ pub struct Message {
     /// With [`Request::Failed`]: a call may still take effect, so the fallback must not be sent.
     #[prost(bool, tag = "16")]
     pub has_open_calls: bool,
+    /// With [`Request::EndWait`], the index of that record.
+    #[prost(uint32, tag = "18")]
+    pub deadline_index: u32,
 }
 
 /// The refusals at which an attempt has stopped, and which an operator's retry asks again.
@@ -173,6 +187,9 @@ pub enum Request {
     /// The attempt has got past the failures and crashes of earlier ones, without recording a step.
     #[prost(message, tag = "13")]
     Recovered(()),
+    /// An operator moves the record of this deadline to the present, unless the job has left the position.
+    #[prost(message, tag = "17")]
+    EndWait(Step),
 }
 
 /// See [`Request::Heartbeat`].
@@ -192,13 +209,21 @@ pub struct Reply {
     /// Those jobs of the message that were cancelled, or that the sender may not run any longer.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub lost: Vec<JobId>,
-    /// Whether [`Request::Discard`] has found the job. `None` from an older member, which takes it for a wake-up.
+    /// Whether an operator's request has found the job. `None` from an older member, which takes it for a wake-up.
     #[prost(bool, optional, tag = "2")]
-    pub is_discarded: Option<bool>,
+    pub is_applied: Option<bool>,
     /// The record is [overtaken](super::Journal::overtaking_call), and has to be sent again. Only a runner of the same
     /// activation gets this.
     #[prost(bool, tag = "3")]
     pub is_overtaken: bool,
+}
+
+impl Message {
+    /// Whether it is a command, and has no runner.
+    #[must_use]
+    pub const fn is_from_operator(&self) -> bool {
+        matches!(self.request, Some(Request::Discard(()) | Request::EndWait(_)))
+    }
 }
 
 impl Step {
@@ -226,6 +251,7 @@ impl Step {
     /// Whether it records that something without a record, such as a timer, has made the job drop a step.
     ///
     /// An older member would lose a new field, and take the record for a result. It never looks up such a number.
+    /// The record of a [patch](Self::patch_name) has the same form.
     #[must_use]
     pub const fn is_timeout(&self) -> bool {
         self.number > u32::MAX / 2

@@ -32,8 +32,10 @@ pub struct StepOrder {
     opened: u64,
     /// The value of `opened` when a result last returned, or zero if the function has been blocked since.
     opened_at_return: u64,
-    /// The records in flight that may decide a race: timeouts, and the results of waits.
+    /// The records in flight that may decide a race: timeouts, patches, and the results of waits.
     pending_decisions: usize,
+    /// The function is past the records before this index, even if this version lacks their steps.
+    pub(super) position: u32,
 }
 
 /// Where the result of a step is recorded.
@@ -41,6 +43,7 @@ pub struct StepOrder {
 pub(super) struct Place {
     pub(super) index: u32,
     pub(super) is_concurrent: bool,
+    pub(super) is_in_order: bool,
 }
 
 /// Why a step is no longer open.
@@ -60,6 +63,8 @@ struct OpenStep {
     /// The number of steps that were opened before it.
     sequence: u64,
     result: Option<Place>,
+    /// The index of its last record that is [in order](Step::is_in_order).
+    position: Option<u32>,
     is_wait: bool,
     is_replayed: bool,
     has_returned: bool,
@@ -97,7 +102,7 @@ impl StepOrder {
     /// Whether a step may return its recorded result. If not, it asks again once it is [released](Self::release).
     pub fn may_return(&mut self, name: &str) -> bool {
         let Some(step) = self.open.get_mut(name) else { return true };
-        let Some(Place { index, is_concurrent }) = step.result else { return true };
+        let Some(Place { index, is_concurrent, .. }) = step.result else { return true };
 
         // Even the first of concurrent results waits, so that the other branches are polled and number their steps.
         let is_next = !is_concurrent && self.unconsumed.first() == Some(&index) && self.returning.is_empty();
@@ -109,6 +114,12 @@ impl StepOrder {
         step.has_returned = true;
         self.unconsumed.remove(&index);
         self.opened_at_return = self.opened;
+        // Another branch may be held up by an added step, and reach earlier records after that.
+        if let Some(position) = step.position
+            && self.open.values().all(|step| step.position.is_some())
+        {
+            self.position = position;
+        }
         true
     }
 
@@ -148,9 +159,14 @@ impl StepOrder {
         }
         if let Some(open) = self.open.get_mut(&step.name)
             && open.number == step.number
-            && !step.is_deadline
         {
-            open.result = Some(Place { index, is_concurrent: step.is_concurrent });
+            if step.is_in_order {
+                open.position = Some(index);
+            }
+            if step.is_deadline {
+                return;
+            }
+            open.result = Some(Place { index, is_concurrent: step.is_concurrent, is_in_order: step.is_in_order });
             self.unconsumed.insert(index);
         }
     }
@@ -160,9 +176,12 @@ impl StepOrder {
         self.unconsumed.insert(index);
     }
 
-    /// Consumes a record that does not return.
-    pub(super) fn skip(&mut self, index: u32) {
-        self.unconsumed.remove(&index);
+    /// Consumes the deadline of an open wait, which does not return.
+    pub(super) fn skip(&mut self, name: &str, deadline: Place) {
+        self.unconsumed.remove(&deadline.index);
+        if let Some(wait) = self.open.get_mut(name).filter(|_| deadline.is_in_order) {
+            wait.position.get_or_insert(deadline.index);
+        }
     }
 
     /// Lets no step begin until one more timeout or result of a wait is [recorded](Self::recorded).
@@ -180,15 +199,23 @@ impl StepOrder {
         self.open.get(name).filter(|step| step.has_returned).map(|step| step.number)
     }
 
-    pub(super) fn is_open(&self, name: &str) -> bool {
-        self.open.contains_key(name)
+    pub(super) fn open_number(&self, name: &str) -> Option<u32> {
+        self.open.get(name).map(|step| step.number)
     }
 
     pub(super) fn open(&mut self, step: &Step, result: Option<Place>) {
         let is_wait = step.kind() == StepKind::Wait;
         let is_replayed = result.is_some();
-        let open =
-            OpenStep { number: step.number, sequence: self.opened, result, is_wait, is_replayed, has_returned: false };
+        let position = result.filter(|place| place.is_in_order).map(|place| place.index);
+        let open = OpenStep {
+            number: step.number,
+            sequence: self.opened,
+            result,
+            position,
+            is_wait,
+            is_replayed,
+            has_returned: false,
+        };
         self.open.insert(step.name.clone(), open);
         self.opened += 1;
     }

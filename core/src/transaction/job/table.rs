@@ -2,7 +2,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString as _};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem::take;
@@ -15,7 +15,7 @@ use prost::Message as _;
 
 use super::failures::{CRASHED, FailingJob, Failures};
 use super::map::JobMap;
-use super::message::{Divergence, JobId, Message, Position, Refusals, Request, Runner};
+use super::message::{Divergence, JobId, Message, Position, Refusals, Request, Runner, Step};
 use crate::placement::memory::estimate_jobs;
 use crate::transaction::batch::turn::{Outgoing, Transaction};
 use crate::transaction::changes::STANDBY;
@@ -61,7 +61,7 @@ pub(crate) struct Progress {
     pub(crate) position: Position,
     /// `None` if the job is free.
     #[prost(message, optional, tag = "2")]
-    pub(super) runner: Option<Runner>,
+    pub(crate) runner: Option<Runner>,
     /// The end of the backoff.
     #[prost(uint64, tag = "3")]
     pub(crate) retry_at: u64,
@@ -255,6 +255,10 @@ impl Jobs {
             let is_meant = |job: &StartedJob| position.failures == 0 || still_fails(job);
             return if self.jobs.get(job).is_some_and(is_meant) { Admission::New } else { Admission::Stale };
         }
+        if matches!(request, Some(Request::EndWait(_))) {
+            let is_unchanged = self.get(job).is_some_and(|(_, at)| at.steps == position.steps);
+            return if is_unchanged { Admission::New } else { Admission::Stale };
+        }
         // A runner that has lost its activation cannot know what has happened to a free job.
         let job = self.jobs.get(job).filter(|job| job.progress.runner.unwrap_or(me) == *runner);
         match (job.map(|job| job.progress.position), request) {
@@ -289,6 +293,12 @@ impl Jobs {
             Some(Request::Rejected(error)) => self.reject(&job, error, message.refusals.unwrap_or_default(), turn),
             Some(Request::Failed(error)) => self.fail(error, message, turn),
             Some(Request::Recovered(())) => self.reset_failures(&job, turn),
+            // The record is replaced, because a new one would move the position under the job's running steps.
+            Some(Request::EndWait(deadline)) => {
+                let deadline = Step { value: turn.now.to_string().into(), ..deadline };
+                turn.put(keys::step(turn.grain, &job, message.deadline_index), RowChange::Set(encoded(&deadline)));
+                self.watch(turn);
+            }
             Some(Request::Heartbeat(heartbeat)) => {
                 for record in heartbeat.records {
                     let is_record = record.runner == runner && matches!(record.request, Some(Request::Record(_)));

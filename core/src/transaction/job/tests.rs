@@ -181,7 +181,7 @@ fn messages_never_change() {
     }
     assert!(encoded(&Message { failed_steps: vec![9], ..Message::default() }).ends_with(b"\x5a\x08\x09\0\0\0\0\0\0\0"));
     assert_eq!(encoded(&Reply { lost: vec!["id".into()], ..Reply::default() }), "\x0a\x02id");
-    assert_eq!(encoded(&Reply { is_discarded: Some(true), ..Reply::default() }), "\x10\x01");
+    assert_eq!(encoded(&Reply { is_applied: Some(true), ..Reply::default() }), "\x10\x01");
     assert!(encoded(&Message { request: Some(Request::Discard(())), ..Message::default() }).ends_with(b"\x62\0"));
 }
 

@@ -5,9 +5,10 @@ use gristmill::calls::MetadataKey;
 use gristmill::durable::Job;
 use gristmill::pubsub::Topic;
 
+use super::recording::Scratch;
 use super::*;
-use crate::contract::Describer;
 use crate::contract::coverage::not_covered;
+use crate::contract::{Describer, verify};
 
 #[derive(Serialize, Deserialize)]
 struct NoSchema;
@@ -97,4 +98,17 @@ fn a_step_may_be_renamed_if_its_result_has_another_type() {
     assert_findings(&[&old, &with::<String>("pay-2")], &[]);
     assert_findings(&[&old, &with::<u16>("pay-2")], &[]);
     assert_findings(&[&old, &with::<u8>("pay-2")], &["G::work step `pay`: renamed to `pay-2`"]);
+}
+
+#[test]
+fn an_added_step_passes_with_a_note_on_patches() {
+    let file = Scratch::new("added-step");
+    let new = || version(ContractCheck::of::<Old>().step::<()>("work", "warn"));
+    verify("G", version(ContractCheck::of::<Old>()), &file.0, "record").unwrap();
+    let message = verify("G", new(), &file.0, "").unwrap_err();
+    for part in ["has a compatible change", "`G::work` has gained `warn`.", "job.patched"] {
+        assert!(message.contains(part), "{message}");
+    }
+    verify("G", new(), &file.0, "record").unwrap();
+    verify("G", new(), &file.0, "").unwrap();
 }

@@ -7,13 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use gristmill_core::transaction::job::{MAX_JOURNAL_BYTES, MAX_STEPS, Replay, Request as JobRequest, Step, StepKind};
+use gristmill_core::transaction::job::{
+    MAX_DEADLINE, MAX_JOURNAL_BYTES, MAX_STEPS, Replay, Request as JobRequest, Step, StepKind,
+};
 use tokio::time::{Instant, sleep};
 
 use crate::call::json::{self, AnyValue, Value, unknown};
 use crate::call::request_error::BLOB_ADVICE;
 use crate::call::{ErrorCode, GrainError};
-use crate::grain::durable::turn::{MAX_DUE, Scope};
+use crate::grain::durable::turn::Scope;
 use crate::grain::struct_grain::shared::codec::AnyState;
 use crate::grain::struct_grain::shared::losses;
 use crate::grain::struct_grain::shared::run::{Busy, Named, Run, UnrecordedStep, Update, Wait, ending};
@@ -113,7 +115,7 @@ impl Attempt<'_> {
         condition: Option<impl Fn(&AnyState) -> Option<T>>,
     ) -> Option<T> {
         let driver = &self.scope.driver;
-        let deadline = Step { is_deadline: true, ..step.clone() };
+        let deadline = Step { is_deadline: true, has_condition: Some(condition.is_some()), ..step.clone() };
         let mut end: Option<u64> = self.recorded(&deadline).await;
         loop {
             // Another wait of this job must not make it look idle until a later deadline.
@@ -130,11 +132,11 @@ impl Attempt<'_> {
 
             let now = wall_clock();
             match end {
-                Some(end) if end <= now => return None,
-                Some(end) => self.idle(Wait { end, revision }, now).await,
+                Some(end) if end <= now || self.run.is_wait_ended(step) => return None,
+                Some(end) => self.idle(step, Wait { end, revision }, now).await,
                 None => {
                     // Rounded up so that the wait is never too short.
-                    let due = (now + milliseconds(limit.min(MAX_DUE)) + 1).min(milliseconds(MAX_DUE));
+                    let due = (now + milliseconds(limit) + 1).min(MAX_DEADLINE);
                     end = Some(self.record(self.enter().await, deadline.clone(), due).await);
                 }
             }
@@ -142,10 +144,12 @@ impl Attempt<'_> {
     }
 
     /// Returns when a wait has to check its condition and its deadline again.
-    async fn idle(&self, wait: Wait, now: u64) {
+    async fn idle(&self, step: &Step, wait: Wait, now: u64) {
         let _waiting = self.run.wait(wait);
         tokio::select! {
             biased;
+            // An operator may have ended it before `notified` was called.
+            true = async { self.run.is_wait_ended(step) } => {}
             () = self.await_change(wait.revision) => {}
             () = self.run.woken.notified() => {}
             () = sleep(Duration::from_millis(wait.end - now)) => {}

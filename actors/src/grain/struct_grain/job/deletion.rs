@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, try_join_all};
 use gristmill_core::transaction::Rows;
-use gristmill_core::transaction::job::{Admission, CallingJob, JobId, Jobs, Journal, OpenCall, Request, Step};
+use gristmill_core::transaction::job::{Admission, CallingJob, JobId, Jobs, Journal, Message, OpenCall, Request, Step};
 use gristmill_storage::StorageError;
 use prost::Message as _;
 use tokio::time::Instant;
@@ -137,7 +137,9 @@ impl Candidate<'_> {
         }
 
         let first = dry_run(self.host, call, steps.clone()).await;
-        let DryRun::Unfinished(Unfinished { unrecorded, calls, reversal }) = first else { return Ok(Status::Complete) };
+        let DryRun::Unfinished(Unfinished { unrecorded, calls, reversal, .. }) = first else {
+            return Ok(Status::Complete);
+        };
         let driver = &self.host.activation.driver;
         let CallOutcomes { succeeded: mut records, mut unanswered } =
             CallOutcomes::read(driver.storage(), calls).await?;
@@ -167,7 +169,8 @@ impl Candidate<'_> {
 
     /// The request of the job's runner that waits behind the deleting turn.
     fn queued_request(&self) -> Option<Request> {
-        let mut messages = (self.turn.queued_messages)().into_iter().filter(|message| message.job == self.id);
+        let is_of_runner = |message: &Message| message.job == self.id && !message.is_from_operator();
+        let mut messages = (self.turn.queued_messages)().into_iter().filter(is_of_runner);
         messages.find(|message| self.jobs.admit(message, self.host.me) == Admission::New)?.request
     }
 

@@ -35,14 +35,35 @@ pub(super) struct Unfinished {
     pub(super) calls: Vec<OpenCall>,
     /// See [`Journal::take_reversal`].
     pub(super) reversal: Option<Step>,
+    has_new_patch: bool,
+}
+
+/// What a replay does with the patches that the job has neither recorded nor passed.
+#[derive(PartialEq, Eq)]
+enum NewPatches {
+    Apply,
+    Skip,
 }
 
 pub(super) async fn dry_run(host: &JobHost, call: &StoredCall, steps: Rows) -> DryRun {
+    let mut outcome = replay(host, call, steps.clone(), NewPatches::Apply).await;
+    // A version without the patch may have begun a call, which has to be settled like any other.
+    if let DryRun::Unfinished(Unfinished { calls, has_new_patch: true, .. }) = &mut outcome
+        && let DryRun::Unfinished(mut unpatched) = replay(host, call, steps, NewPatches::Skip).await
+    {
+        unpatched.calls.retain(|call| calls.iter().all(|other| other.key != call.key));
+        calls.append(&mut unpatched.calls);
+    }
+    outcome
+}
+
+async fn replay(host: &JobHost, call: &StoredCall, steps: Rows, patches: NewPatches) -> DryRun {
     let JobHost { activation, me, settings, .. } = host;
     let Ok(journal) = Journal::of_job(call, steps) else { return DryRun::Unfinished(Unfinished::default()) };
     let (run, _) = Run::new(call.id.clone(), *me, Position::default(), Arc::clone(settings));
     run.lock().journal = journal;
     run.lock().dry_run = Some(Vec::new());
+    run.lock().skips_new_patches = patches == NewPatches::Skip;
     run.halt(None);
     let run = Arc::new(run);
 
@@ -56,6 +77,7 @@ pub(super) async fn dry_run(host: &JobHost, call: &StoredCall, steps: Rows) -> D
         unrecorded: state.dry_run.take().unwrap_or_default(),
         calls: state.journal.open_calls(),
         reversal: state.journal.take_reversal(),
+        has_new_patch: state.has_new_patch,
     })
 }
 

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use gristmill_core::transaction::job::{Request, StepOrder};
+use gristmill_core::transaction::job::{Patch, Request, StepOrder};
 use tokio::task::coop::has_budget_remaining;
 
 use crate::grain::struct_grain::shared::run::Run;
@@ -48,6 +48,24 @@ impl Run {
     pub(super) async fn ready_to_begin(&self, name: &str) {
         self.record_timeouts();
         self.park(name, StepOrder::may_begin).await;
+    }
+
+    /// Whether a patch applies at this point of the function.
+    pub(super) fn is_patched(&self, name: &str) -> bool {
+        assert!(!self.abort_if_working(), "`job.patched({name:?})` is inside the work of a step: move it out");
+        let mut state = self.lock();
+        let record = match state.journal.patch(name) {
+            Patch::Recorded => return true,
+            Patch::New(record) if !state.skips_new_patches => record,
+            Patch::New(_) | Patch::Skipped => return false,
+        };
+        state.has_new_patch = true;
+        // No step begins in a halted attempt, so the next one decides again.
+        if !self.is_halted() && state.journal.reserve_decision(&record) {
+            drop(state);
+            drop(self.enqueue(Request::Record(record), None));
+        }
+        true
     }
 
     /// In a retry, the step may have failed before the function reached the wait.

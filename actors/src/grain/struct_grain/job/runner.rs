@@ -220,7 +220,7 @@ async fn send_requests(activation: &Activation, run: &Run, queue: UnboundedRecei
     while let Some(QueuedRequest { mut request, update, done }) = requests.next().await {
         // Only now has the function polled all branches of the step's `select!` or `join!`.
         if let Request::Record(step) | Request::Update(step) = &mut request {
-            step.is_concurrent |= run.lock().journal.order.is_concurrent(step);
+            run.lock().journal.annotate(step);
         }
         *lock(&run.update) = match (&request, update) {
             (Request::Update(step), Some(apply)) => Some(PendingUpdate { step: step.clone(), apply }),
@@ -242,6 +242,7 @@ async fn send_requests(activation: &Activation, run: &Run, queue: UnboundedRecei
             divergence: run.divergence(),
             refusals,
             has_open_calls,
+            deadline_index: 0,
         });
 
         run.lock().in_flight = Some(Arc::clone(&message));

@@ -136,7 +136,7 @@ impl<G: GrainState> Job<G> {
     }
 
     /// Waits until `condition` returns a value for a stored state of the grain, and records that value. Returns `None`
-    /// if the timeout passes first; with `Duration::MAX` it never does.
+    /// if the timeout passes first; with `Duration::MAX` it never does. An operator can shorten any other timeout.
     ///
     /// It may miss a state that does not last. A change can also commit just after the timeout, so make a decision that
     /// depends on both in an [`update`](Self::update). While a job only waits, its grain can be deactivated. A wait
@@ -153,10 +153,29 @@ impl<G: GrainState> Job<G> {
         self.attempt().wait(name, timeout, Some(move |state: &AnyState| condition(downcast(state)))).await
     }
 
-    /// Waits for a duration, counted from the first attempt that has reached this step.
+    /// Waits for a duration, counted from the first attempt that has reached this step. An operator can end it early.
     pub async fn sleep(&self, name: &str, duration: Duration) {
         let no_condition: Option<fn(&AnyState) -> Option<()>> = None;
         self.attempt().wait(name, duration, no_condition).await;
+    }
+
+    /// Returns `false` if the job has passed this point in a version without this call, and otherwise `true`. Use it to
+    /// add a step that must not run in hindsight, as in `if job.patched("warning") { job.step("warn", …).await }`.
+    ///
+    /// A job has passed the point if it has recorded a step or wait that it reached later. Each pass of a loop has its
+    /// own answer, which replays repeat. `true` is recorded before another step begins, and counts as one.
+    ///
+    /// Give each place, and each concurrent branch, its own name. Do not call it in a closure of a step or wait.
+    ///
+    /// To remove a patch, wait until the jobs that began without it have ended. Then deploy a version that ignores the
+    /// answer, and after that one without the call.
+    ///
+    /// # Panics
+    /// Inside the work of a step, which a replay would not run. The job is retried.
+    #[doc(alias("get_version", "deprecate_patch", "versioning"))]
+    #[must_use]
+    pub fn patched(&self, name: &str) -> bool {
+        self.run.is_patched(name)
     }
 
     /// Declares that the steps, updates and waits whose names match were removed on purpose, as in
@@ -164,11 +183,10 @@ impl<G: GrainState> Job<G> {
     ///
     /// A job that has recorded them is then neither reported as diverged nor [held](crate::Kind::hold_diverged_jobs).
     /// It records nothing, and a step that still has such a name still returns its recorded result.
-    #[doc(alias("patched", "deprecate_patch"))]
     pub fn removed_steps(&self, is_removed: impl Fn(&str) -> bool) {
         let names = self.run.lock().journal.expected.names();
         for name in names.iter().filter(|name| is_removed(name)) {
-            self.run.lock().journal.expected.remove(name);
+            self.run.lock().journal.remove_step(name);
         }
     }
 

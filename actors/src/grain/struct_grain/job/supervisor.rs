@@ -47,6 +47,8 @@ pub(crate) struct JobHost {
     pub(super) runners: Mutex<Runners>,
     /// The attempts that are running.
     pub(super) runs: Mutex<BTreeMap<JobId, Arc<Run>>>,
+    /// The jobs and ids of the waits that an operator has ended, for attempts that load their steps before that commit.
+    pub(super) ended_waits: Mutex<Vec<(JobId, u64)>>,
     /// The job that awaits the deletion of the grain.
     pub(super) deleting_job: Mutex<Option<JobId>>,
     /// The jobs that the last turn has left. `None` once the supervisor has ended, since this host may outlive it.
@@ -85,6 +87,7 @@ impl JobHost {
             settings,
             runners,
             runs: Mutex::default(),
+            ended_waits: Mutex::default(),
             deleting_job: Mutex::default(),
             latest: Mutex::new(Some(Jobs::default())),
             is_supervised: AtomicBool::new(false),
@@ -353,6 +356,9 @@ impl Supervisor {
         run.lock().failures = jobs.failures(&job).cloned();
         let run = Arc::new(run);
         lock(&self.host.runs).insert(job.clone(), Arc::clone(&run));
+        for (_, wait) in lock(&self.host.ended_waits).iter().filter(|(of, _)| *of == job) {
+            run.end_wait(*wait);
+        }
 
         let task =
             self.tasks.spawn(attempt(Arc::clone(&self.host.activation), Arc::clone(call), suspicion, run, queue));

@@ -51,7 +51,7 @@ impl JobHost {
 
         let mut jobs = current.jobs.as_deref().cloned().unwrap_or_default();
         let admission = jobs.admit(&message, self.me);
-        let is_discarded = (message.request == Some(Request::Discard(()))).then_some(admission == Admission::New);
+        let is_applied = message.is_from_operator().then_some(admission == Admission::New);
 
         let mut lost = Vec::new();
         let mut updated = None;
@@ -60,8 +60,8 @@ impl JobHost {
             Some(Request::Heartbeat(heartbeat)) => {
                 lost.extend(heartbeat.running.iter().filter(|job| !jobs.is_claimed(job, message.runner)).cloned());
             }
-            Some(_) if admission == Admission::Duplicate => return Ok(reply(Vec::new(), is_discarded)),
-            Some(_) if admission == Admission::Stale => return Ok(reply(vec![message.job], is_discarded)),
+            Some(_) if admission == Admission::Duplicate => return Ok(reply(Vec::new(), is_applied)),
+            Some(_) if admission == Admission::Stale => return Ok(reply(vec![message.job], is_applied)),
             Some(Request::Record(step)) if message.runner == self.me && self.is_overtaken(&message.job, step) => {
                 return Ok(encoded(&job::Reply { is_overtaken: true, ..job::Reply::default() }));
             }
@@ -70,6 +70,7 @@ impl JobHost {
                 let method = jobs.get(&message.job).map_or("", |(call, _)| &call.method);
                 updated = Some(self.run_update(&message.job, method, step, current, view)?);
             }
+            Some(Request::EndWait(wait)) => self.end_wait(&message.job, wait, &jobs),
             Some(_) => {}
         }
         let diverging = DivergingJob::of(&message, &jobs);
@@ -82,7 +83,7 @@ impl JobHost {
             Some(state) => self.end_update(current, state, jobs, view)?,
             None => self.end_turn(current.unchanged(), Some(jobs), None),
         }
-        Ok(reply(lost, is_discarded))
+        Ok(reply(lost, is_applied))
     }
 
     /// Makes the running turn one that this job has caused.
@@ -100,6 +101,16 @@ impl JobHost {
             let note = move || run.lock().journal.ran_here(id);
             if turn.is_part() { turn.after_commit(note) } else { note() }
         });
+    }
+
+    /// The attempt learns of it before the commit, so that no later wake-up is scheduled for the old deadline.
+    fn end_wait(&self, job: &JobId, wait: &Step, jobs: &Jobs) {
+        let id = wait.id(job);
+        lock(&self.ended_waits).retain(|(job, _)| jobs.get(job).is_some());
+        lock(&self.ended_waits).push((job.clone(), id));
+        if let Some(run) = lock(&self.runs).get(job) {
+            run.end_wait(id);
+        }
     }
 
     fn is_overtaken(&self, job: &JobId, step: &Step) -> bool {
@@ -241,8 +252,8 @@ impl JobHost {
     }
 }
 
-fn reply(lost: Vec<JobId>, is_discarded: Option<bool>) -> Reply {
-    encoded(&job::Reply { lost, is_discarded, is_overtaken: false })
+fn reply(lost: Vec<JobId>, is_applied: Option<bool>) -> Reply {
+    encoded(&job::Reply { lost, is_applied, is_overtaken: false })
 }
 
 fn encoded(reply: &job::Reply) -> Reply {

@@ -88,6 +88,8 @@ pub(crate) struct RunState {
     /// Those of them that wait for the permit.
     queued: usize,
     waits: Vec<Wait>,
+    /// The ids of the waits that an operator has ended. The journal may have their old deadlines.
+    ended_waits: Vec<u64>,
     /// The first deadline and the oldest revision of the waits, if the function did nothing else when it last yielded.
     idle: Option<Wait>,
     /// The same if it also waited for the permit.
@@ -107,6 +109,10 @@ pub(crate) struct RunState {
     is_aborted: bool,
     /// Set if the function only replays, for the deletion of its grain.
     pub(crate) dry_run: Option<Vec<UnrecordedStep>>,
+    /// In a dry run, the patches without a record do not apply.
+    pub(crate) skips_new_patches: bool,
+    /// The function has reached a patch without a record, which the job had not passed.
+    pub(crate) has_new_patch: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -246,6 +252,20 @@ impl Run {
         state.idle = None;
         state.idle_in_queue = None;
         Waiting { run: self, wait }
+    }
+
+    /// Lets the wait with this [id](Step::id) time out.
+    pub(crate) fn end_wait(&self, id: u64) {
+        let mut state = self.lock();
+        state.ended_waits.push(id);
+        state.idle = None;
+        state.idle_in_queue = None;
+        drop(state);
+        self.woken.notify_waiters();
+    }
+
+    pub(crate) fn is_wait_ended(&self, wait: &Step) -> bool {
+        self.lock().ended_waits.iter().any(|id| *id == wait.id(&self.id))
     }
 
     /// Has the runner send a request. Returns `None` if it was not accepted, in which case the attempt has halted.

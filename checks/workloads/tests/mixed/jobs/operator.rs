@@ -1,9 +1,10 @@
 //! An operator's commands for the jobs of a ledger.
 
-use gristmill::report::internal::{CallCommand, Filter, Inspector, Status};
+use gristmill::report::internal::{CallCommand, CallQuery, Filter, Inspector, Status, WakeCommand};
 
 use crate::caller::Caller;
 use crate::change::Grain;
+use crate::change::job::{JobNumber, PlannedJob};
 use crate::recorder::Moment;
 
 /// A command has started. Unless it succeeds, it may take effect at any later time.
@@ -21,6 +22,30 @@ pub(super) struct DiscardedJobs {
 
 /// A retry of the jobs of this ledger has started.
 pub(super) struct RetryingJobs(pub(super) Grain);
+
+/// A command to end the sleep of this job has started.
+pub(super) struct WakingJob(pub(super) JobNumber);
+
+/// It has succeeded.
+pub(super) struct WokenJob(pub(super) JobNumber);
+
+pub(super) async fn wake(caller: &Caller, job: &PlannedJob) {
+    let number = job.program.number;
+    let inspector = Inspector(caller.context.clone());
+    let filter = command(job.target, Status::Running).filter;
+    let page = inspector.calls(CallQuery { filter, limit: 100, with_data: true, ..CallQuery::default() }).await;
+    for item in page.unwrap_or_default().items {
+        if item.message.is_some_and(|message| number.is_in(&message.data))
+            && let [wait] = &*item.waits
+        {
+            caller.recorder.record(WakingJob(number));
+            let command = WakeCommand { grain: item.grain, job: item.id, steps: item.steps, wait: wait.index };
+            if inspector.wake(command).await == Ok(true) {
+                caller.recorder.record(WokenJob(number));
+            }
+        }
+    }
+}
 
 pub(super) async fn retry(caller: &Caller, ledger: Grain, status: Status) {
     caller.recorder.record(RetryingJobs(ledger));

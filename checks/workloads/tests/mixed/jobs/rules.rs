@@ -1,4 +1,4 @@
-//! `docs/semantics/jobs.md`. `docs/internals/workloads.md` lists the rules J1 to J12.
+//! `docs/semantics/jobs.md`. `docs/internals/workloads.md` lists the rules J1 to J14.
 
 mod faults;
 mod lifecycle;
@@ -25,6 +25,8 @@ pub(super) const RULES: &[Rule] = job_rules![
     steps::wait_does_not_end_early,
     steps::planned_move_repeats_no_step,
     steps::retry_repeats_a_refused_call,
+    steps::patch_applies_to_a_new_job,
+    steps::wake_is_stored_before_its_reply,
     lifecycle::job_begins_after_its_commit,
     lifecycle::job_inherits_metadata,
     lifecycle::cancelled_job_records_nothing,

@@ -44,6 +44,10 @@ pub(crate) struct WorkBegan {
 #[derive(Debug)]
 pub(crate) struct WorkEnded(pub(crate) StepId);
 
+/// The patch before this step has not applied.
+#[derive(Debug)]
+pub(crate) struct PatchSkipped(pub(crate) StepId);
+
 #[derive(Debug)]
 pub(crate) struct StepReached {
     pub(crate) step: StepId,
@@ -158,6 +162,9 @@ impl Attempt<'_> {
     async fn run_step(&self, step: StepId, instruction: &Instruction) -> Result<StepResult, JobRefused> {
         let job = self.job;
         let name = &step.name();
+        if step.job.0.is_multiple_of(3) && !job.patched(name) && !job.__is_dry_run() {
+            self.recorder.record(PatchSkipped(step));
+        }
         Ok(match instruction.clone() {
             Instruction::Work(work) => {
                 StepResult::Worked(job.step(name, |context| self.work(step, work, context)).await)

@@ -12,10 +12,10 @@ use super::faults::{is_local, may_lose_runner};
 use crate::change::job::{Instruction, StepId};
 use crate::change::{Call, Change};
 use crate::feature::{Verdict, ensure};
-use crate::grains::job::{AttemptEnded, StepReached, StepResult, StepReturned, WorkBegan};
+use crate::grains::job::{AttemptEnded, PatchSkipped, StepReached, StepResult, StepReturned, WorkBegan};
 use crate::history::History;
 use crate::history::jobs::{Record, Status, StoredJob};
-use crate::jobs::operator::RetryingJobs;
+use crate::jobs::operator::{RetryingJobs, WakingJob, WokenJob};
 use crate::recorder::{Moment, Observed};
 
 /// What the only host of a kind leaves to steps, of the simulation's grace period of eight seconds.
@@ -51,7 +51,8 @@ pub(super) fn step_has_one_result(history: &History, job: &StoredJob) -> Verdict
             .map(|(id, _)| id)
             .filter(|id| id.name() == step.name && id.index == step.number as usize);
         let may_repeat = ids.any(|id| may_ask_again(history, job, id, *at)) || is_reversal(job, step, *at);
-        ensure!(is_first || may_repeat, "{step:?} is recorded again at {at:?}");
+        let is_moved = step.is_deadline && may_be_woken(history, job, *at);
+        ensure!(is_first || may_repeat || is_moved, "{step:?} is recorded again at {at:?}");
     }
 
     for returned in results_of(history, job) {
@@ -120,7 +121,7 @@ pub(super) fn call_of_job_is_committed_once(history: &History, job: &StoredJob) 
 }
 
 pub(super) fn wait_does_not_end_early(history: &History, job: &StoredJob) -> Verdict {
-    for returned in results_of(history, job) {
+    for returned in results_of(history, job).filter(|it| !may_be_woken(history, job, it.at)) {
         let StepResult::TimedOut(duration) = returned.result else { continue };
         let reached = history.observed::<StepReached>().find(|reached| reached.step == returned.step).unwrap();
         let offset = history.clock_offset(&(reached.at..returned.at));
@@ -135,6 +136,23 @@ pub(super) fn planned_move_repeats_no_step(history: &History, job: &StoredJob) -
         if let Some(second) = work_of(history, job).find(|other| other.step == first.step && other.at > first.at) {
             ensure!(may_be_repeated(history, job, first, second), "{first:?} is repeated at {:?}", second.at);
         }
+    }
+    Ok(())
+}
+
+/// J13.
+pub(super) fn patch_applies_to_a_new_job(history: &History, job: &StoredJob) -> Verdict {
+    let skipped = history.observed::<PatchSkipped>().find(|skipped| skipped.0.job == job.number);
+    ensure!(skipped.is_none(), "{skipped:?}");
+    Ok(())
+}
+
+/// J14. The same commit may end the job.
+pub(super) fn wake_is_stored_before_its_reply(history: &History, job: &StoredJob) -> Verdict {
+    for woken in history.observed::<WokenJob>().filter(|woken| woken.0 == job.number) {
+        let moved = job.records.iter().filter(|record| record.step.is_deadline).nth(1);
+        let stored_at = moved.map(|record| record.at).or(job.end().map(|end| end.at));
+        ensure!(stored_at.is_some_and(|at| at < woken.at), "the wake at {:?} is not stored", woken.at);
     }
     Ok(())
 }
@@ -230,4 +248,8 @@ fn is_reversal(job: &StoredJob, limit: &Step, at: Moment) -> bool {
     let (Some(call), Some(first)) = (earlier.next(), earlier.next()) else { return false };
     let is_same = first.name == limit.name && first.ends_wait() && first.value == limit.value;
     is_same && limit.name == format!("limit of {}", call.name) && !call.has_error()
+}
+
+fn may_be_woken(history: &History, job: &StoredJob, at: Moment) -> bool {
+    history.observed::<WakingJob>().any(|waking| waking.0 == job.number && waking.at < at)
 }
