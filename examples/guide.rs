@@ -52,6 +52,8 @@ mod guide {
     struct Testing;
     #[doc = include_str!("../docs/guide/simulation.md")]
     struct Simulation;
+    #[doc = include_str!("../docs/guide/retention.md")]
+    struct Retention;
     #[doc = include_str!("../docs/guide/changing.md")]
     struct Changing;
     #[doc = include_str!("../docs/guide/contract.md")]

@@ -91,7 +91,7 @@ pub mod membership {
     pub use gristmill_messages::{Incarnation, MemberId, TopologyHash, TopologyVersion};
 }
 
-/// Metrics, cluster events, health checks, distributed tracing, and operator commands such as a drain.
+/// Metrics, cluster events, health checks, distributed tracing, and operator commands such as a drain or an erasure.
 ///
 /// Start at [`ClusterContext::metrics`](crate::ClusterContext::metrics) and [`events`](crate::ClusterContext::events).
 /// The crate `gristmill-admin` adds a dashboard and a Prometheus endpoint, and `gristmill-opentelemetry` a
@@ -99,6 +99,7 @@ pub mod membership {
 pub mod monitoring {
     pub use crate::call::trace::Propagator;
     pub use crate::node::context::Unhealthy;
+    pub use crate::system::admin::erasure::{Erasure, ErasureCounts, ErasureError};
     pub use crate::system::admin::health::Health;
     pub use crate::system::admin::operator::{DrainPlan, Operator, OperatorError, Returned};
     pub use crate::telemetry::event::{ClusterEvent, EventStream, Operation, TopologyApplyError, TopologyPart};

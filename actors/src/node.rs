@@ -170,6 +170,12 @@ pub(crate) trait Activator: Send + Sync {
     /// Returns the activation of a grain in any state, and starts none.
     fn find(&self, grain: &ClusterIdentity) -> Option<ActivationId>;
 
+    /// Returns the matching grains that have an activation or a parcel. The condition runs under the directory's lock.
+    fn find_all(
+        &self,
+        condition: &dyn Fn(ActivationId, &ClusterIdentity) -> bool,
+    ) -> Vec<(ActivationId, Arc<ClusterIdentity>)>;
+
     /// Becomes true once this node can activate grains, because all other members know it, or once it has stopped.
     fn serves(&self) -> watch::Receiver<bool>;
 

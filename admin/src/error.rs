@@ -24,7 +24,7 @@ impl ApiError {
 
     /// The error of a command that has partly succeeded. Its status is never 4xx, which tells clients that nothing has
     /// changed.
-    pub(crate) fn partial(done: &str, error: &InspectError) -> Self {
+    pub(crate) fn partial(done: &str, error: &impl std::error::Error) -> Self {
         Self::new(
             StatusCode::GATEWAY_TIMEOUT,
             format!("{done} Other matches may be left, so repeat the command. The error: {error}"),

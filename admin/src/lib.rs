@@ -31,6 +31,7 @@ mod access;
 mod calls;
 mod commands;
 mod document;
+mod erasure;
 mod error;
 mod grains;
 mod jobs;

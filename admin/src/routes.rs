@@ -18,7 +18,7 @@ use crate::document::Repeats;
 use crate::error::ApiError;
 use crate::query::Parameters;
 use crate::state::{AdminState, SharedState};
-use crate::{calls, commands, document, grains, jobs, metrics};
+use crate::{calls, commands, document, erasure, grains, jobs, metrics};
 
 /// The paths of the liveness check and of the readiness check.
 pub(crate) const HEALTH_CHECKS: [[&str; 2]; 2] = [["/livez", "/alive"], ["/readyz", "/ready"]];
@@ -41,6 +41,7 @@ pub(crate) fn all(access: Access) -> Router<Arc<AdminState>> {
         .route("/api/calls", get(calls::list))
         .route("/api/calls/retry", call_command(Action::Retry))
         .route("/api/calls/discard", call_command(Action::Discard))
+        .route("/api/erase-all", get(erasure::plan).post(erasure::execute))
         .route("/api/grains/{kind}", get(grains::names))
         .route("/api/grains/{kind}/{name}", get(grain))
         .route("/api/grains/{kind}/{name}/data", get(grains::data))

@@ -6,7 +6,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Parser, Subcommand, value_parser};
 
 use self::selection::{CommandFilter, Kind};
-pub(crate) use self::selection::{Filter, OneGrain, OneJob};
+pub(crate) use self::selection::{Filter, ManyGrains, OneGrain, OneJob};
 use crate::error::EXIT_CODES;
 
 /// Monitor and operate a Gristmill cluster through the admin server of any node
@@ -150,6 +150,13 @@ pub(crate) enum Command {
     Erase {
         #[command(flatten)]
         grain: OneGrain,
+        #[command(flatten)]
+        options: OperationOptions,
+    },
+    /// Delete all grains of some kinds, or those of one tenant, with their pending work; needs data access
+    EraseAll {
+        #[command(flatten)]
+        grains: ManyGrains,
         #[command(flatten)]
         options: OperationOptions,
     },

@@ -12,6 +12,7 @@ mod format;
 mod operation;
 mod output;
 mod pages;
+mod progress;
 mod render;
 mod shell;
 
@@ -85,6 +86,7 @@ fn run(Arguments { command, connection, json }: Arguments) -> Result<ExitCode, C
         Command::Retry { calls, options } => Operation::Retry(calls.filter).execute(client, out, &options),
         Command::Discard { calls, options } => Operation::Discard(calls.filter).execute(client, out, &options),
         Command::Erase { grain, options } => Operation::Erase(grain).execute(client, out, &options),
+        Command::EraseAll { grains, options } => Operation::EraseAll(grains).execute(client, out, &options),
     }?;
     Ok(ExitCode::SUCCESS)
 }

@@ -5,16 +5,19 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::arguments::{Filter, OneGrain, OneJob, OperationOptions};
+use crate::arguments::{Filter, ManyGrains, OneGrain, OneJob, OperationOptions};
 use crate::client::AdminClient;
 use crate::error::CommandError;
 use crate::format::{query, segment, timestamp};
 use crate::output::{Output, render_stderr};
-use crate::render;
+use crate::{progress, render};
 
 /// Added to the grace period, or to the plan's estimate. With default timing the server times out first and reports the
 /// reason.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The plan of an erasure may have counted only some of its grains.
+const ERASURE_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
 pub(crate) enum Operation {
     Drain {
@@ -25,6 +28,7 @@ pub(crate) enum Operation {
     Host(String),
     End(OneGrain),
     Erase(OneGrain),
+    EraseAll(ManyGrains),
     Retry(Filter),
     Discard(Filter),
     Wake {
@@ -49,7 +53,7 @@ impl Operation {
             return out.print(&plan, render::plan);
         }
 
-        let needs_data_access = matches!(self, Self::Erase(_) | Self::Discard(_));
+        let needs_data_access = matches!(self, Self::Erase(_) | Self::EraseAll(_) | Self::Discard(_));
         let token = client.token(needs_data_access)?;
         confirm(&plan, out, options)?;
 
@@ -57,7 +61,11 @@ impl Operation {
         let body = json!({ "why": options.why.as_deref().unwrap_or_default(), "grace": grace });
         let expected = grace.map(u64::from).max(plan["seconds"].as_u64()).unwrap_or_default();
         let timeout = OPERATION_TIMEOUT.saturating_add(Duration::from_secs(expected));
-        let result = client.post(&self.path(), &token, &body, timeout)?;
+        let post = |timeout| client.post(&self.path(), &token, &body, timeout);
+        let result = match self {
+            Self::EraseAll(_) => progress::show_during(client, || post(ERASURE_TIMEOUT))?,
+            _ => post(timeout)?,
+        };
         out.print(&result, render::message)
     }
 
@@ -67,6 +75,7 @@ impl Operation {
             Self::Host(member) => format!("members/{}/host", segment(member)),
             Self::End(grain) => format!("{}/end", grain.path()),
             Self::Erase(grain) => format!("{}/erase", grain.path()),
+            Self::EraseAll(grains) => format!("erase-all?{}", grains.query()),
             Self::Retry(filter) => format!("calls/retry?{}", filter.query()),
             Self::Discard(filter) => format!("calls/discard?{}", filter.query()),
             Self::Wake { job, step, index } => {

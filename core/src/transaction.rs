@@ -38,6 +38,7 @@ pub mod atomic;
 mod batch;
 mod changes;
 mod delivery;
+pub mod erasure;
 pub mod inspection;
 mod interface;
 pub mod job;

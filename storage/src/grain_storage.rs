@@ -239,7 +239,10 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
     }
 
     /// Returns up to `limit` grains that have a record or reminders, starting after `after` in any consistent order.
-    /// Only [`copy_storage`](crate::copy_storage) uses this method.
+    /// [`copy_storage`](crate::copy_storage) requires this method.
+    ///
+    /// An erasure uses it to find the grains that have only reminders. For that, sort by kind first, and begin with the
+    /// first grain of a kind if the name in `after` is empty.
     fn grains<'a>(
         &'a self,
         after: Option<&'a ClusterIdentity>,

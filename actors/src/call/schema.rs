@@ -9,6 +9,13 @@ pub(crate) mod atomic {
     include!("../../generated/atomic.rs");
 }
 
+pub(crate) mod inspection {
+    use gristmill_core::transaction::inspection::Command;
+    use gristmill_messages::ClusterIdentity;
+
+    include!("../../generated/inspection.rs");
+}
+
 pub(crate) mod links {
     include!("../../generated/links.rs");
 }

@@ -122,6 +122,7 @@ impl Store {
         fn count_rows(keys: Range<&[u8]>) -> u64;
         fn names(kind: &str, after: Option<&str>, order: Order, limit: usize) -> Vec<String>;
         fn count_names(kind: &str) -> u64;
+        fn grains(after: Option<&ClusterIdentity>, limit: usize) -> Vec<ClusterIdentity>;
         fn select(sql: &Sql) -> Vec<SqlRow>;
         fn reminders(grain: &ClusterIdentity) -> Vec<Reminder>;
     }

@@ -12,10 +12,25 @@ use tokio::sync::oneshot;
 use super::{Caller, Driver};
 use crate::call::request_error::{RequestError, Undelivered};
 use crate::call::storage_error::read_error;
-use crate::call::{Reply, ReplyTo, Reserved, Unanswered};
+use crate::call::{Envelope, Reply, ReplyTo, Reserved, Unanswered};
+use crate::node::Work;
 use crate::node::store::Store;
 use crate::request::GrainRef;
 use crate::runtime::boxed::BoxFuture;
+
+/// How admission control treats a deletion.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum DeletionClass {
+    Call,
+    Background,
+}
+
+impl DeletionClass {
+    /// The message of [`Reserved::Delete`], which is a `BoolValue`. Version 0.1.4 ignores it.
+    fn message(self) -> Bytes {
+        prost::Message::encode_to_vec(&(self == Self::Background)).into()
+    }
+}
 
 impl GrainRef {
     /// Deletes all stored data of this grain, like [`Turn::delete_grain`](crate::Turn::delete_grain). The deletion is
@@ -29,14 +44,14 @@ impl GrainRef {
     /// # Errors
     /// See [`RequestError`]. It is safe to retry.
     pub async fn delete(&self) -> Result<(), RequestError> {
-        self.delete_boxed().await
+        self.delete_as(DeletionClass::Call).await
     }
 
     #[inline(never)]
-    fn delete_boxed(&self) -> BoxFuture<'_, Result<(), RequestError>> {
+    pub(super) fn delete_as(&self, class: DeletionClass) -> BoxFuture<'_, Result<(), RequestError>> {
         Box::pin(async move {
             let error =
-                match self.without_key().idempotent().request_encoded(Reserved::Delete.name(), Bytes::new()).await {
+                match self.without_key().idempotent().request_encoded(Reserved::Delete.name(), class.message()).await {
                     Ok(_) => return Ok(()),
                     Err(error) => error,
                 };
@@ -44,12 +59,12 @@ impl GrainRef {
             let view = &self.cluster().current_node().view;
             match &error {
                 RequestError::UnknownKind { .. } if !view.has_running_host(&self.identity().kind) => {
-                    self.delete_from(storage).await
+                    self.delete_from(storage, class).await
                 }
                 RequestError::NotDelivered {
                     reason: Undelivered::Unresolved(Unresolved::ActivationFailed(_)), ..
                 } => {
-                    self.delete_from(storage).await?;
+                    self.delete_from(storage, class).await?;
                     // Its member may keep a moved state for the next attempt.
                     self.deactivate().await
                 }
@@ -57,7 +72,7 @@ impl GrainRef {
                 RequestError::NotDelivered { reason: Undelivered::Unresolved(Unresolved::Unavailable(_)), .. }
                     if self.has_no_jobs(&storage).await =>
                 {
-                    self.delete_from(storage).await?;
+                    self.delete_from(storage, class).await?;
                     // The failure may have passed in the meantime.
                     self.deactivate().await
                 }
@@ -72,7 +87,12 @@ impl GrainRef {
     }
 
     /// Deletes a grain that cannot be activated.
-    async fn delete_from(&self, storage: Store) -> Result<(), RequestError> {
+    async fn delete_from(&self, storage: Store, class: DeletionClass) -> Result<(), RequestError> {
+        let admission = &self.cluster().current_node().admission;
+        let _permit = match class {
+            DeletionClass::Call => None,
+            DeletionClass::Background => admission.acquire(Work::erasure(&self.identity().kind, None), 0).await,
+        };
         // No activation has this id. If one starts concurrently, the record's version detects the conflict.
         let activation = (ActivationId::new(NonZeroU64::MAX), ActivationEpoch::default());
         let grain = Arc::new(self.identity().clone());
@@ -97,6 +117,15 @@ impl GrainRef {
 }
 
 impl Driver {
+    pub(crate) fn work_of_deletion<'a>(&'a self, message: &'a Envelope) -> Work<'a> {
+        let is_background = message.data.decode::<bool>().unwrap_or_default();
+        if is_background {
+            Work::erasure(&self.grain().kind, message.origin.deadline)
+        } else {
+            self.backend.work_of(message)
+        }
+    }
+
     /// Makes the running turn delete the grain, and begins one if there is none.
     pub(crate) fn begin_deletion(&self) {
         self.pipeline.begin_turn();

@@ -1,6 +1,8 @@
 //! The status of an index: complete, outdated, or partly built. It is stored in a record of the kind `gristmill`, named
 //! after the index's marker.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use gristmill_core::transaction::keys;
 use gristmill_messages::ClusterIdentity;
@@ -16,6 +18,9 @@ pub(crate) const KIND: &str = "gristmill";
 
 /// The number of entries that one read returns.
 const SCAN_BATCH: usize = 1_000;
+
+/// The number of entries that one commit removes.
+const CLEAR_BATCH: usize = 500;
 
 const COMPLETE: &[u8] = b"complete";
 
@@ -85,6 +90,23 @@ impl<'a> IndexRecord<'a> {
     /// Changes entries, and leaves the index outdated.
     pub(crate) async fn write(&mut self, entries: Vec<(Bytes, RowChange)>) -> Result<(), StorageError> {
         self.replace(Some(Bytes::new()), entries).await
+    }
+
+    /// Removes all entries, and leaves the index outdated.
+    pub(crate) async fn clear_entries(&mut self, index: &IndexId) -> Result<(), StorageError> {
+        // Fences off another member's build first.
+        self.write(Vec::new()).await?;
+        let Range { mut start, end } = index.keys();
+        loop {
+            let entries = self.storage.first_rows(start..end.clone(), CLEAR_BATCH).await?;
+            let Some((last, _)) = entries.last() else { return Ok(()) };
+            let is_last = entries.len() < CLEAR_BATCH;
+            start = last.clone();
+            self.write(entries.into_iter().map(|(entry, _)| (entry, RowChange::Clear)).collect()).await?;
+            if is_last {
+                return Ok(());
+            }
+        }
     }
 
     pub(crate) async fn complete(mut self) -> Result<(), StorageError> {

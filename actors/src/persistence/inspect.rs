@@ -4,17 +4,20 @@
 //! request does a bounded amount of work, and returns a cursor if more remains.
 
 mod commands;
+mod erase;
 mod error;
 mod grain;
 mod jobs;
 mod list;
 mod remarks;
+mod search;
 #[cfg(test)]
 mod tests;
 
 use std::time::Duration;
 
 use gristmill_core::transaction::inspection::{Filter, Item, ListedStep, Refusal, StepQuery, WakeCommand};
+use gristmill_core::transaction::recovery::RECEIPT;
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::{Order, StorageError};
 use prost::{Message, Oneof};
@@ -28,6 +31,7 @@ use super::change::check_discard;
 use crate::call::ErrorCode;
 use crate::call::request_error::RequestError;
 use crate::call::reserved::{SWEEPER_KIND, is_reserved_kind};
+use crate::call::schema::inspection::{BatchResult, ErasureBatch, StoragePage, StorageSearch};
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
 use crate::runtime::boxed::BoxFuture;
@@ -61,7 +65,7 @@ pub struct NameQuery {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct InspectRequest {
-    #[prost(oneof = "Body", tags = "1, 2, 3, 4, 5, 10, 11")]
+    #[prost(oneof = "Body", tags = "1, 2, 3, 4, 5, 10, 11, 20, 21")]
     body: Option<Body>,
 }
 
@@ -81,6 +85,10 @@ enum Body {
     Names(NameQuery),
     #[prost(message, tag = "5")]
     Erase(ClusterIdentity),
+    #[prost(message, tag = "20")]
+    Search(StorageSearch),
+    #[prost(message, tag = "21")]
+    EraseBatch(ErasureBatch),
 }
 
 /// Only the error, or the field that corresponds to the request, is set.
@@ -100,6 +108,10 @@ pub(crate) struct InspectResponse {
     grain: Option<GrainData>,
     #[prost(string, repeated, tag = "7")]
     names: Vec<String>,
+    #[prost(message, optional, tag = "10")]
+    page: Option<StoragePage>,
+    #[prost(message, optional, tag = "11")]
+    batch: Option<BatchResult>,
 }
 
 /// Reads and changes the stored data of a cluster, from any node. Authorization is the caller's responsibility.
@@ -148,6 +160,14 @@ impl Inspector {
         self.ask(Body::Erase(grain)).await.map(drop)
     }
 
+    pub(crate) async fn search(&self, search: StorageSearch) -> Result<StoragePage, InspectError> {
+        Ok(self.ask(Body::Search(search)).await?.page.unwrap_or_default())
+    }
+
+    pub(crate) async fn erase_batch(&self, batch: ErasureBatch) -> Result<BatchResult, InspectError> {
+        Ok(self.ask(Body::EraseBatch(batch)).await?.batch.unwrap_or_default())
+    }
+
     #[inline(never)]
     fn ask(&self, body: Body) -> BoxFuture<'_, Result<InspectResponse, InspectError>> {
         Box::pin(async move {
@@ -193,7 +213,11 @@ impl InspectRequest {
 
 impl Body {
     const fn timeout(&self) -> Duration {
-        if matches!(self, Self::Command(_) | Self::Wake(_) | Self::Erase(_)) { COMMAND_TIMEOUT } else { READ_TIMEOUT }
+        if matches!(self, Self::Command(_) | Self::Wake(_) | Self::Erase(_) | Self::EraseBatch(_)) {
+            COMMAND_TIMEOUT
+        } else {
+            READ_TIMEOUT
+        }
     }
 
     async fn answer(self, cluster: &ClusterContext, storage: &Store) -> Result<InspectResponse, InspectError> {
@@ -215,15 +239,20 @@ impl Body {
                 check_grain(&grain)?;
                 cluster.grain(grain).own().deadline(COMMAND_TIMEOUT / 2).delete().await?;
             }
+            Self::Search(search) => response.page = Some(search.answer(cluster, storage).await?),
+            Self::EraseBatch(batch) => {
+                batch.grains.iter().try_for_each(check_grain)?;
+                response.batch = Some(batch.execute(cluster, storage, COMMAND_TIMEOUT / 2).await?);
+            }
         }
         Ok(response)
     }
 }
 
 /// The library's own records must not be erased, and mean nothing to an operator.
-fn check_grain(grain: &ClusterIdentity) -> Result<(), InspectError> {
+pub(crate) fn check_grain(grain: &ClusterIdentity) -> Result<(), InspectError> {
     grain.validate().map_err(|error| InspectError::Invalid(format!("invalid identity: {error}")))?;
-    if grain.kind == LIBRARY_KIND || is_reserved_kind(&grain.kind) {
+    if [LIBRARY_KIND, RECEIPT].contains(&&*grain.kind) || is_reserved_kind(&grain.kind) {
         return Err(InspectError::Invalid(format!("the kind \"{}\" is internal to Gristmill", grain.kind)));
     }
     Ok(())

@@ -66,6 +66,8 @@ pub enum Operation {
     Erase(ClusterIdentity),
     /// End the wait of a job that this text describes.
     WakeJob(String),
+    /// Delete the grains that this text describes.
+    EraseAll(String),
 }
 
 /// An event observed by this node.

@@ -53,6 +53,21 @@ pub(crate) struct OneJob {
     id: String,
 }
 
+#[derive(Args)]
+#[group(skip)]
+#[command(group = ArgGroup::new("kinds").args(["positional", "kind"]).required(true).multiple(true))]
+pub(crate) struct ManyGrains {
+    /// The kinds, such as chat; name those that call each other together
+    #[arg(value_name = "KIND", value_parser = NonEmpty::new())]
+    positional: Vec<String>,
+    /// The same as KIND; may be repeated
+    #[arg(long, allow_hyphen_values = true, value_parser = NonEmpty::new())]
+    kind: Vec<String>,
+    /// Only the grains whose name is PART, or is a tuple that begins with it, such as a tenant
+    #[arg(long, value_name = "PART", allow_negative_numbers = true, value_parser = NonEmpty::new())]
+    first_part: Option<String>,
+}
+
 /// An empty value is an error, so that an unset shell variable does not select everything.
 #[derive(Args)]
 pub(crate) struct Filter {
@@ -106,6 +121,14 @@ impl OneGrain {
 impl OneJob {
     pub(crate) fn path(&self) -> String {
         format!("{}/jobs/{}", self.grain.path(), segment(&self.id))
+    }
+}
+
+impl ManyGrains {
+    pub(crate) fn query(&self) -> String {
+        let kinds = self.positional.iter().chain(&self.kind).map(|kind| format!("kind={}", segment(kind)));
+        let part = self.first_part.iter().map(|part| format!("first_part={}", segment(part)));
+        part.chain(kinds).collect::<Vec<_>>().join("&")
     }
 }
 

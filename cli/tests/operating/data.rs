@@ -1,9 +1,12 @@
-//! `data`, `grains` and `erase`, and the rights that they need.
+//! `data`, `grains`, `erase` and `erase-all`, and the rights that they need.
 
+use axum::routing::get;
+use axum::{Json, Router};
 use gristmill::{GrainContext, GrainError, Kind, Rows, State, Turn};
 use gristmill_admin::{Admin, Role, User};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use tokio::sync::watch;
 
 use crate::bank::Order::{Credit, Later, Park, Remind, Settle};
 use crate::bank::{Bank, SECRET};
@@ -193,6 +196,7 @@ async fn data_needs_a_right_of_its_own() {
                 ("calls/retry?status=refused&kind=wallet&name=nobody", operates),
                 ("calls/discard?status=refused&kind=wallet&name=nobody", operates && sees),
                 ("grains/wallet/nobody/erase", operates && sees),
+                ("erase-all?kind=wallet&first_part=nobody", operates && sees),
             ] {
                 let path = &format!("/api/{path}");
                 assert_eq!(server.post(path, Some(user)).code, if is_allowed { 200 } else { 403 }, "{user}: {path}");
@@ -201,6 +205,7 @@ async fn data_needs_a_right_of_its_own() {
         }
         server.run(&["data", "wallet/alice", "--user", "operator"]).assert_error(4, "data access");
         server.run(&["erase", "wallet/alice", "--user", "operator"]).assert_error(4, "operator has no data access");
+        server.run(&["erase-all", "wallet", "--user", "operator"]).assert_error(4, "operator has no data access");
         server.run(&["discard", "--id", &id, "--yes", "--user", "auditor"]).assert_error(4, "read-only access");
     }
 
@@ -261,4 +266,54 @@ async fn erasing_a_misspelled_grain_is_not_reported_as_done() {
     let events =
         WAIT.value_blocking(|| server.run(&["events"]), |it| it.text.contains("has found no data of wallet/alcie"));
     assert!(!events.text.contains("has erased"), "{}", events.text);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn erase_all_removes_a_tenant_and_then_the_kind() {
+    let bank = Bank::start_with(|config, _| {
+        config.intercept(|call| match call.method() {
+            "+delete" => Err(GrainError::permission_denied("only an operator may do that")),
+            _ => Ok(()),
+        })
+    })
+    .await;
+    let server = &bank.client.server;
+    for name in ["1", "[1,7]", "[10,7]"] {
+        bank.wallet(name).fill(SECRET.into(), 1).await.unwrap();
+    }
+    let erase = |options: &[&str]| server.run(&[&["erase-all", "wallet"], options].concat());
+    let names = || server.run(&["grains", "wallet", "--json"]).json()["names"].take();
+
+    erase(&["--first-part", "", "--yes"]).assert_error(2, "--first-part");
+    erase(&["--first-part", "--yes"]).assert_error(2, "--first-part");
+    erase(&["--kind", "gristmill", "--yes"]).assert_error(5, "internal");
+    erase(&["walet", "--dry-run"]).assert_text(0, "walet: 0").assert_text(0, "spelling");
+    erase(&[]).assert_text(2, "all grains of wallet deletes 3 grains").assert_error(2, "--yes");
+
+    erase(&["--first-part", "1", "--yes"]).assert_text(0, "Erased 2 grains.");
+    assert_eq!(names(), json!(["[10,7]"]));
+    assert_eq!(erase(&["--yes", "--json"]).json()["grains"], json!({ "wallet": 1 }));
+    assert_eq!(names(), json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn erase_all_prints_only_new_progress() {
+    let polls = watch::Sender::new(0);
+    let mut polled = polls.subscribe();
+    let events = move || async move {
+        polls.send_modify(|polls| *polls += 1);
+        let event = |id| json!({ "id": id, "text": "is erasing all grains of wallet", "why": format!("{id} so far") });
+        Json(json!({ "events": (0..*polls.borrow()).map(event).collect::<Vec<_>>() }))
+    };
+    let erase = move || async move {
+        polled.wait_for(|polls| *polls > 1).await.unwrap();
+        Json(json!({ "text": "Erased." }))
+    };
+    let router = Router::new()
+        .route("/api/session", get(async || Json(json!({ "token": "token" }))))
+        .route("/api/events", get(events))
+        .route("/api/erase-all", get(async || Json(json!({ "text": "The plan." }))).post(erase));
+    let output = TestServer::from_router(router).await.command(&["erase-all", "wallet", "--yes"]).output().unwrap();
+    let progress = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success() && progress.contains(": 1 so far") && !progress.contains(": 0 so"), "{progress}");
 }

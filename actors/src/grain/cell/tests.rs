@@ -113,6 +113,13 @@ impl Activator for Reports {
         unreachable!()
     }
 
+    fn find_all(
+        &self,
+        _: &dyn Fn(ActivationId, &ClusterIdentity) -> bool,
+    ) -> Vec<(ActivationId, Arc<ClusterIdentity>)> {
+        unreachable!()
+    }
+
     fn serves(&self) -> watch::Receiver<bool> {
         unreachable!()
     }

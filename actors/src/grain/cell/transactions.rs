@@ -67,7 +67,7 @@ impl Cell {
                 driver.wake(message.data.decode().unwrap_or_default());
                 InternalStep::Done
             }
-            Reserved::Delete if !self.admit(driver, message, driver.backend.work_of(message)).await => {
+            Reserved::Delete if !self.admit(driver, message, driver.work_of_deletion(message)).await => {
                 InternalStep::Done
             }
             Reserved::Delete => {

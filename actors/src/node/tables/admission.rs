@@ -79,6 +79,7 @@ struct Waiting<'a>(&'a Arc<Admission>, WaiterId);
 impl<'a> Work<'a> {
     /// The names under which the activities of the library are reported, in place of a method.
     pub(crate) const ACTIVATION: &'static str = "(activation)";
+    pub(crate) const ERASURE: &'static str = "(erasure)";
     pub(crate) const FLUSH: &'static str = "(flush)";
     pub(crate) const INBOX: &'static str = "(inbox)";
     pub(crate) const JOBS: &'static str = "(jobs)";
@@ -104,6 +105,10 @@ impl<'a> Work<'a> {
 
     pub(crate) const fn background(kind: &'a str, method: &'a str) -> Self {
         Self { class: Class::Background, ..Self::call(kind, method, None) }
+    }
+
+    pub(crate) const fn erasure(kind: &'a str, deadline: Option<Deadline>) -> Self {
+        Self { deadline, ..Self::background(kind, Self::ERASURE) }
     }
 
     /// The call of a job is background work, although it has a deadline.

@@ -9,6 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::node::context::ClusterContext;
 use crate::runtime::clock::milliseconds;
+use crate::system::admin::erasure::Erasure;
 use crate::system::admin::report::{ReportError, Wanted, is_drained, kinds};
 use crate::system::admin::request::command::{CommandAction, CommandRefusal, OperatorCommand, may_drain};
 use crate::system::admin::request::{AdminRequest, AdminRequestBody, ask, owner};
@@ -24,7 +25,7 @@ const REJOIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Issues operator commands on behalf of a user. The member that executes a command publishes a
 /// [`ClusterEvent::Ordered`](crate::ClusterEvent::Ordered). A command that has been sent continues if its future is
-/// dropped.
+/// dropped, except for an [`Erasure`].
 ///
 /// ```
 /// # use gristmill::ClusterContext;
@@ -100,8 +101,8 @@ pub enum OperatorError {
 }
 
 impl ClusterContext {
-    /// Returns a handle for draining members and deactivating grains. `user` is only recorded: authorization is the
-    /// caller's responsibility.
+    /// Returns a handle for draining members, and for deactivating and erasing grains. `user` is only recorded:
+    /// authorization is the caller's responsibility.
     #[must_use]
     pub fn operator(&self, user: impl Into<String>) -> Operator {
         Operator { cluster: self.clone(), user: user.into(), reason: String::new(), grace: DEFAULT_GRACE }
@@ -186,6 +187,29 @@ impl Operator {
     pub async fn end(&self, grain: impl Into<ClusterIdentity>) -> Result<(), OperatorError> {
         let grain = grain.into();
         self.send(owner(self.cluster.current_node(), &grain)?, CommandAction::Deactivate(grain)).await
+    }
+
+    /// Prepares the erasure of all grains of these kinds, which `first_part` can restrict to one tenant. No member
+    /// needs to host the kinds, and no interceptor runs.
+    ///
+    /// It [deletes](crate::GrainRef::delete) each grain that has stored data, a pending call or an activation, as
+    /// background work. It also cancels the calls that other grains have scheduled for them, and sends the fallbacks of
+    /// those calls. Name kinds that call each other in one erasure, and stop their other callers first.
+    ///
+    /// ```
+    /// # use gristmill::ClusterContext;
+    /// # use gristmill::monitoring::ErasureError;
+    /// # async fn retire(context: ClusterContext) -> Result<(), ErasureError> {
+    /// let erasure = context.operator("oncall").reason("the feature was removed").erase_all(["voucher"]);
+    /// println!("{} grains are left", erasure.dry_run().await?.total_grains());
+    /// erasure.run().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[doc(alias = "delete", alias = "purge", alias = "GDPR")]
+    pub fn erase_all(&self, kinds: impl IntoIterator<Item = impl Into<String>>) -> Erasure {
+        let kinds = kinds.into_iter().map(Into::into).collect();
+        Erasure::new(self.cluster.clone(), self.user.clone(), self.reason.clone(), kinds)
     }
 
     /// Asks a member to rejoin in the wanted state, unless it is in that state. Returns the next instance at its

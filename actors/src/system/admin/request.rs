@@ -3,6 +3,7 @@
 //! The messages are not in `proto/`, whose generated structs can never gain a field, because the reports are public and
 //! will grow. A test pins their field numbers.
 
+mod activations;
 pub(crate) mod command;
 pub(crate) mod diagnostics;
 pub(crate) mod grain_report;
@@ -19,6 +20,7 @@ use prost::{Message, Name, Oneof};
 use self::command::{CommandRefusal, OperatorCommand};
 use self::grain_report::GrainReport;
 use self::node_report::{NodeReport, Wanted};
+use crate::call::schema::inspection::{ActivationPage, ActivationSearch};
 use crate::node::peers::{ContactError, Endpoint};
 use crate::node::{Node, PeerRequest, refuse_unknown};
 use crate::runtime::boxed::BoxFuture;
@@ -54,7 +56,7 @@ pub(crate) struct AdminRequest {
     /// If not empty, the receiver forwards the request to its peer with this id.
     #[prost(string, tag = "1")]
     pub(crate) client: String,
-    #[prost(oneof = "AdminRequestBody", tags = "2, 3, 4, 5")]
+    #[prost(oneof = "AdminRequestBody", tags = "2, 3, 4, 5, 10")]
     pub(crate) body: Option<AdminRequestBody>,
 }
 
@@ -69,6 +71,8 @@ pub(crate) enum AdminRequestBody {
     /// Unlike the report on a grain, it does not read the storage backend.
     #[prost(message, tag = "5")]
     Status(ClusterIdentity),
+    #[prost(message, tag = "10")]
+    Activations(ActivationSearch),
 }
 
 /// Only the field that corresponds to the request is set.
@@ -84,6 +88,8 @@ pub(crate) struct AdminResponse {
     /// What the grain is doing, for the log.
     #[prost(string, optional, tag = "5")]
     pub(crate) status: Option<String>,
+    #[prost(message, optional, tag = "10")]
+    pub(crate) activations: Option<ActivationPage>,
 }
 
 // "Inquiry" and "Findings" are the names on the wire, and must not change.
@@ -153,6 +159,7 @@ async fn answer(node: &Arc<Node>, AdminRequest { client, body }: AdminRequest) -
         AdminRequestBody::Node(wanted) => response.node = Some(node_report::report(node, wanted).await),
         AdminRequestBody::Grain(grain) => response.grain = Some(grain_report::report(node, &grain).await),
         AdminRequestBody::Status(grain) => response.status = Some(grain_report::describe_status(node, &grain).await),
+        AdminRequestBody::Activations(search) => response.activations = Some(search.answer(node)),
         AdminRequestBody::Command(OperatorCommand { action: None, .. }) => return Err(ReportError::OlderVersion),
         AdminRequestBody::Command(command) => response.refusal = command.execute(node).await.err(),
     }

@@ -357,6 +357,15 @@ impl Activator for Directory {
         self.lock().as_ref()?.activations.of_identity(grain)
     }
 
+    fn find_all(
+        &self,
+        condition: &dyn Fn(ActivationId, &ClusterIdentity) -> bool,
+    ) -> Vec<(ActivationId, Arc<ClusterIdentity>)> {
+        let inner = self.lock();
+        let all = inner.iter().flat_map(|inner| inner.activations.occupants());
+        all.filter(|(id, grain)| condition(*id, grain)).map(|(id, grain)| (id, Arc::clone(grain))).collect()
+    }
+
     fn serves(&self) -> watch::Receiver<bool> {
         self.serves.subscribe()
     }

@@ -12,7 +12,6 @@
 //! taken over cannot write any more. The next build resumes at the last checkpoint, unless the index was outdated.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +25,7 @@ use crate::node::store::Store;
 use crate::node::{Node, index};
 use crate::persistence::index_status::{Checkpoint, IndexRecord, outdate_unknown, stored_indexes};
 
-/// The number of grains or entries in one commit.
+/// The number of grains in one commit.
 const BUILD_BATCH: usize = 500;
 
 /// How often a member checks its indexes while the topology is unchanged.
@@ -114,7 +113,7 @@ impl Indexer {
             let mut status = IndexRecord::load(&self.storage, &index).await?;
             // A member that has joined in the meantime may have built it.
             if is_unused(&index) {
-                self.clear_entries(&index, &mut status).await?;
+                status.clear_entries(&index).await?;
                 status.remove().await?;
                 logging::info!(%index, "removed an index that no member uses");
             }
@@ -131,7 +130,7 @@ impl Indexer {
             Some(checkpoint) => checkpoint,
             None => {
                 self.check_state_type(index).await?;
-                self.clear_entries(&index.id, &mut status).await?;
+                status.clear_entries(&index.id).await?;
                 Checkpoint::default()
             }
         };
@@ -180,22 +179,6 @@ impl Indexer {
     }
 
     /// Removes all entries: members without the index may have changed their states.
-    async fn clear_entries(&self, index: &IndexId, status: &mut IndexRecord<'_>) -> Result<(), StorageError> {
-        // Fences off another member's build first.
-        status.write(Vec::new()).await?;
-        let Range { mut start, end } = index.keys();
-        loop {
-            let entries = self.storage.first_rows(start..end.clone(), BUILD_BATCH).await?;
-            let Some((last, _)) = entries.last() else { return Ok(()) };
-            let is_last = entries.len() < BUILD_BATCH;
-            start = last.clone();
-            status.write(entries.into_iter().map(|(entry, _)| (entry, RowChange::Clear)).collect()).await?;
-            if is_last {
-                return Ok(());
-            }
-        }
-    }
-
     /// Adds the entries of these grains, which follow `last`, without locking the grains.
     ///
     /// A grain may change between the read and the write, so each entry that was added or removed is then compared with

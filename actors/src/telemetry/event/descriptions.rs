@@ -115,5 +115,6 @@ fn describe_command(operation: &Operation, user: &str) -> String {
         Operation::RetryCalls(calls) => format!("was asked by {user} to retry {calls}"),
         Operation::DiscardCalls(calls) => format!("was asked by {user} to discard {calls}"),
         Operation::Erase(grain) => format!("was asked by {user} to erase {grain}"),
+        Operation::EraseAll(grains) => format!("was asked by {user} to erase {grains}"),
     }
 }

@@ -25,6 +25,7 @@ mod backlog;
 mod by_identity;
 mod cost;
 mod delete;
+mod erasure;
 mod find;
 mod first_calls;
 mod idle;

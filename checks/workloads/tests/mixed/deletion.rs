@@ -3,10 +3,12 @@
 mod rules;
 
 use gristmill::report::internal::Inspector;
+use tokio::time::timeout;
 
-use crate::caller::Caller;
-use crate::change::{Effect, Grain};
+use crate::caller::{Caller, TIMEOUT};
+use crate::change::{Effect, Grain, Schedule};
 use crate::feature::{Feature, operation};
+use crate::history::History;
 use crate::recorder::Moment;
 
 pub(crate) const FEATURE: Feature = Feature {
@@ -15,6 +17,7 @@ pub(crate) const FEATURE: Feature = Feature {
         operation!(delete_by_a_durable_call).rarity(4),
         operation!(delete).rarity(4),
         operation!(erase).rarity(4),
+        operation!(erase_all).rarity(4),
     ],
     final_operations: &[],
     rules: rules::RULES,
@@ -29,6 +32,22 @@ const TARGETS: [Grain; 5] =
 struct Deleted {
     grain: Grain,
     started: Moment,
+}
+
+/// The erasure of this grain's kind is about to begin.
+#[derive(Debug)]
+struct Erasing(Grain);
+
+/// It has returned `Ok`.
+#[derive(Debug)]
+struct Erased {
+    grain: Grain,
+    started: Moment,
+}
+
+/// Whether an erasure may have cancelled a call to the grain in this commit. Its requests can arrive late.
+pub(crate) fn may_be_erased_at(history: &History, grain: Grain, commit: Moment) -> bool {
+    history.observed::<Erasing>().any(|erasing| erasing.0 == grain && erasing.at < commit)
 }
 
 /// The call that the deleting turn sends must still be delivered.
@@ -62,6 +81,23 @@ async fn erase(mut caller: Caller) {
     let started = caller.recorder.now();
     if Inspector(caller.context).erase(grain.identity()).await.is_ok() {
         caller.recorder.record_and_note(Deleted { grain, started });
+    }
+}
+
+/// A ledger has just scheduled a call for the only grain of the kind.
+async fn erase_all(mut caller: Caller) {
+    let grain = caller.random.pick(&[Grain::Tally, Grain::Tracker, Grain::Session]);
+    let mut call = caller.durable_call(grain);
+    call.schedule = Some(Schedule { delay: caller.random.milliseconds(1..2_000), name: None });
+    let change = caller.change().with(Effect::Send(call));
+    caller.submit(Grain::Ledger(0), &change).await;
+
+    let started = caller.recorder.now();
+    caller.recorder.record_and_note(Erasing(caller.announce_deletion(grain)));
+    let erasure = caller.context.operator("workload").erase_all([grain.identity().kind]);
+    if let Ok(Ok(_)) = timeout(TIMEOUT, erasure.run()).await {
+        caller.recorder.record_and_note(Deleted { grain, started });
+        caller.recorder.record_and_note(Erased { grain, started });
     }
 }
 

@@ -9,6 +9,7 @@ mod actions;
 mod commands;
 mod deletion;
 mod divergence;
+mod erasure;
 mod fairness;
 mod fallback;
 mod healthy;

@@ -39,6 +39,12 @@ impl Activations {
         self.table.iter().map(|slot| self.table.kind_name(slot)).collect()
     }
 
+    /// The grains that have an activation or a parcel here, in no particular order.
+    #[doc(hidden)]
+    pub fn occupants(&self) -> impl Iterator<Item = (ActivationId, &Arc<ClusterIdentity>)> {
+        self.table.iter().map(|slot| (slot.activation, &slot.identity))
+    }
+
     pub(super) fn park(
         &mut self,
         now: Timestamp,

@@ -13,8 +13,9 @@ use core::ops::Range;
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 
-use crate::transaction::changes::Entry;
+use crate::transaction::changes::{Changes, Entry};
 use crate::transaction::job::Jobs;
+use crate::transaction::retry;
 use crate::transaction::stored::commit::{NewState, RowChange, Rows, StateChange, Write};
 use crate::transaction::stored::format::{StoredCall, encoded, hash_128};
 use crate::transaction::stored::keys;
@@ -55,6 +56,14 @@ impl Listed {
         let digest = hash_128(&[&encoded(&compared)]).to_vec().into();
         Self { key: key.clone(), digest, needs_version: entry.is_scheduled() && call.next == call.due }
     }
+
+    /// Remembers a call whose target is erased, so that its discard sends its fallback. The mark is a part of the
+    /// digest: a member that does not know it takes the call for changed, and cannot lose the fallback.
+    #[must_use]
+    pub fn for_erasure(entry: &Entry) -> Self {
+        let listed = Self::new(entry);
+        Self { digest: [&listed.digest[..], b"erasure"].concat().into(), ..listed }
+    }
 }
 
 impl Command {
@@ -74,7 +83,7 @@ impl Command {
     /// [guarded](Self::guarded) grain, and `rows` are those of the ranges, in their order.
     #[must_use]
     pub fn write<S>(&self, version: Option<u64>, rows: Rows, now: u64) -> (Write<S>, u64) {
-        let is_unchanged = |entry: &Entry| self.calls.contains(&Listed::new(entry));
+        let is_unchanged = |entry: &Entry| self.calls.contains(&Listed::new(entry)) || self.erases(entry);
         let unchanged = Vec::from_iter(Entry::all(rows).filter(is_unchanged));
         let rows = unchanged.iter().flat_map(|entry| self.changes(entry, now));
         let new = version.map_or(NewState::Nothing, NewState::Version);
@@ -91,8 +100,16 @@ impl Command {
         refused.filter(is_retried).flat_map(|entry| entry.call.refusals).collect()
     }
 
+    fn erases(&self, entry: &Entry) -> bool {
+        self.calls.contains(&Listed::for_erasure(entry))
+    }
+
     fn changes(&self, entry: &Entry, now: u64) -> Vec<(Bytes, RowChange)> {
-        if self.discards {
+        if entry.call.or.as_ref().is_some_and(|or| !or.is_for(&entry.call.target())) && self.erases(entry) {
+            let mut changes = Changes::default();
+            retry::reject(&mut changes, entry, "the grain was erased".into(), now);
+            changes.take_rows()
+        } else if self.discards {
             entry.discard(now)
         } else if entry.is_wake_up() && Jobs::failing_in(&entry.call).is_some() {
             entry.end_backoffs(now)

@@ -208,6 +208,13 @@ pub fn classify(key: &[u8]) -> Option<(ClusterIdentity, RowKind<'_>)> {
     Some((grain, kind))
 }
 
+/// The first key after the adjacent rows of this row's grain, or after this row if its key is invalid.
+#[must_use]
+pub fn behind_grain(key: &[u8]) -> Bytes {
+    let split = if let [b'C' | b'J', rest @ ..] = key { split_grain(rest) } else { parse(key) };
+    split.and_then(|(_, rest)| key.strip_suffix(rest)).map_or_else(|| after(key), behind)
+}
+
 fn split_grain(bytes: &[u8]) -> Option<(ClusterIdentity, &[u8])> {
     let mut parts = bytes.splitn(3, |byte| *byte == 0);
     let kind = str::from_utf8(parts.next()?).ok()?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use gristmill::durable::DurableCallStatus;
+use gristmill::report::Wanted;
 use gristmill::{CallError, Kind};
 use gristmill_support::wait::{Wait, eventually};
 use gristmill_testkit::TestCluster;
@@ -376,4 +377,21 @@ async fn backlog_activates_a_bounded_number_of_grains() {
     Wait::up_to(5 * MINUTE).every(SECOND / 10).until("all are done", is_done).await;
     println!("up to {most} of {WORKERS} workers are active and not done");
     assert!(most <= 800);
+}
+
+#[tokio::test(start_paused = true)]
+async fn erasure_waits_as_background_work() {
+    let fixture = Fixture::start(LIMITED).await;
+    let load = Load::new(&fixture, Form::Keyed, 50).await;
+    prepare(200, async |number| fixture.worker(number).schedule_job(60 * MINUTE, SECOND).await).await;
+
+    let erasure = fixture.context().operator("test").erase_all(["worker"]);
+    let erase = async { assert_eq!(erasure.run().await.unwrap().total_grains(), 200) };
+    let waits = eventually("deletions wait in the background", async || {
+        let report = fixture.context().report(Wanted::default().diagnostics()).await;
+        let queues = report.diagnostics.unwrap().admission.unwrap_or_default().queues;
+        queues.iter().any(|it| it.kind == "worker" && it.method == "(erasure)" && it.is_background && it.waiting > 0)
+    });
+    let (outcomes, ()) = tokio::join!(load.open_loop(0.3 * CAPACITY, erase), waits);
+    outcomes.assert_success(99);
 }

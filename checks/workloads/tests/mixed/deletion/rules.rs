@@ -1,4 +1,4 @@
-//! The section "Deleting a grain" of `docs/semantics/transactions.md`.
+//! The sections "Deleting a grain" and "Erasing many grains" of `docs/semantics/transactions.md`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,14 +9,18 @@ use gristmill_core::transaction::keys::{self, RowKind, Table};
 use gristmill_core::transaction::subscription::DEFERRED;
 use prost::Message as _;
 
-use super::Deleted;
+use super::{Deleted, Erased};
 use crate::change::Grain;
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::history::History;
 use crate::recorder::Moment;
 
-pub(super) const RULES: &[Rule] =
-    rules![deletion_removes_the_state, deletion_removes_all_rows, deletion_removes_waiting_calls];
+pub(super) const RULES: &[Rule] = rules![
+    deletion_removes_the_state,
+    deletion_removes_all_rows,
+    deletion_removes_waiting_calls,
+    erasure_leaves_no_earlier_call
+];
 
 /// From its first scan to its commit, without faults.
 const DELETION_TIME: Duration = Duration::from_millis(100);
@@ -82,6 +86,16 @@ fn deletion_removes_waiting_calls(history: &History) -> Verdict {
             let was_waiting = calls.any(|it| it.change.id == later.change.id && it.at < deletion.execution.at);
             ensure!(!was_waiting, "{:?} has survived the deletion by {:?}", later.execution, deletion.id);
         }
+    }
+    Ok(())
+}
+
+fn erasure_leaves_no_earlier_call(history: &History) -> Verdict {
+    for erased in history.observed::<Erased>() {
+        for call in history.stored_calls.iter().filter(|it| it.target == erased.grain && it.at < erased.started) {
+            ensure!(call.removed.is_some_and(|at| at <= erased.at), "{:?} has survived {erased:?}", call.change.id);
+        }
+        history.count("erasure: complete");
     }
     Ok(())
 }

@@ -1,0 +1,113 @@
+//! The command that erases all grains of some kinds, or those of one tenant.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use gristmill::Operator;
+use gristmill::monitoring::{Erasure, ErasureCounts, ErasureError};
+use serde_json::json;
+use tokio::time::timeout;
+
+use crate::access::User;
+use crate::commands::{CommandOptions, CommandResult, detached};
+use crate::document::count;
+use crate::error::ApiError;
+use crate::query::Parameters;
+use crate::state::SharedState;
+
+/// How long a dry run counts. The command-line interface waits for twice as long.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A guess of the number of grains that are deleted per second.
+const GRAINS_PER_SECOND: u64 = 500;
+
+const EFFECTS: &str = "Their pending calls and jobs end, and send their fallbacks. This cannot be undone. It does not \
+                       change your own SQL tables, logs or backups. A later call creates a new grain.";
+
+/// A list, because `kind` may be repeated.
+type Scope = Parameters<Vec<(String, String)>>;
+
+pub(crate) async fn plan(state: SharedState, scope: Scope) -> CommandResult {
+    let latest = Arc::new(Mutex::new(ErasureCounts::default()));
+    let observed = Arc::clone(&latest);
+    let erasure = erasure(&state.context()?.operator(""), scope)?
+        .on_progress(move |counts| observed.lock().unwrap_or_else(PoisonError::into_inner).clone_from(counts));
+    let complete = timeout(COUNT_TIMEOUT, erasure.dry_run()).await.ok().transpose()?;
+    let is_partial = complete.is_none();
+    let counts = complete.unwrap_or_else(|| latest.lock().unwrap_or_else(PoisonError::into_inner).clone());
+
+    let text = if is_partial {
+        format!("Erasing {erasure} deletes at least {}; the count is incomplete. {EFFECTS}", describe(&counts))
+    } else {
+        format!("Erasing {erasure} deletes {}.{} {EFFECTS}", describe(&counts), spelling_advice(&counts))
+    };
+    Ok(Json(json!({
+        "text": text,
+        "seconds": 1 + counts.total_grains() / GRAINS_PER_SECOND,
+        "grains": counts.grains,
+        "scheduled_calls": counts.scheduled_calls,
+        "is_partial": is_partial,
+    })))
+}
+
+pub(crate) async fn execute(state: SharedState, user: Extension<User>, scope: Scope, body: Bytes) -> CommandResult {
+    user.check_data_access()?;
+    let options = CommandOptions::parse(&body)?;
+    let erasure = erasure(&state.context()?.operator(&user.name).reason(options.why), scope)?;
+    detached(async move {
+        let result = erasure.run().await;
+        state.invalidate().await;
+        let counts = result.map_err(|error| match error {
+            ErasureError::Invalid(_) => error.into(),
+            _ => ApiError::partial("The erasure is incomplete.", &error),
+        })?;
+        let text = format!("Erased {}.{}", describe(&counts), spelling_advice(&counts));
+        Ok(Json(json!({ "text": text, "grains": counts.grains, "scheduled_calls": counts.scheduled_calls })))
+    })
+    .await
+}
+
+/// A misspelled `first_part` must not select the whole kind.
+fn erasure(operator: &Operator, Parameters(parameters): Scope) -> Result<Erasure, ApiError> {
+    let (kinds, others): (Vec<_>, Vec<_>) = parameters.into_iter().partition(|(name, _)| name == "kind");
+    let erasure = operator.erase_all(kinds.into_iter().map(|(_, kind)| kind));
+    match &others[..] {
+        [] => Ok(erasure),
+        [(name, part)] if name == "first_part" => Ok(erasure.__first_part_text(part.clone())),
+        _ => Err(ApiError::invalid("the only parameters are `kind`, which may be repeated, and one `first_part`")),
+    }
+}
+
+fn describe(counts: &ErasureCounts) -> String {
+    let mut text = count(counts.total_grains(), "grain");
+    if counts.grains.len() > 1 {
+        let kinds: Vec<_> = counts.grains.iter().map(|(kind, grains)| format!("{kind}: {grains}")).collect();
+        text += &format!(" ({})", kinds.join(", "));
+    }
+    if counts.scheduled_calls > 0 {
+        text += &format!(" and {} from other grains", count(counts.scheduled_calls, "scheduled call"));
+    }
+    text
+}
+
+fn spelling_advice(counts: &ErasureCounts) -> String {
+    let empty: Vec<_> = counts.grains.iter().filter(|(_, grains)| **grains == 0).map(|(kind, _)| &**kind).collect();
+    if empty.is_empty() {
+        return String::new();
+    }
+    format!(" No grain of {} was found: check the spelling.", empty.join(", "))
+}
+
+impl From<ErasureError> for ApiError {
+    fn from(error: ErasureError) -> Self {
+        let status = match error {
+            ErasureError::Invalid(_) => StatusCode::BAD_REQUEST,
+            ErasureError::Unsupported(_) => StatusCode::CONFLICT,
+            _ => StatusCode::GATEWAY_TIMEOUT,
+        };
+        Self::new(status, error)
+    }
+}
