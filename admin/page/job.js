@@ -38,7 +38,7 @@ const stepsButton = job => button('.action', 'Steps',
   { 'aria-expanded': Boolean(job.journal), 'aria-label': `Steps: ${job.method} to ${job.kind}/${job.name}` });
 
 const stepItem = ({ index, step, number, event, until, result }) => tag('li.step', { key: index },
-  dim(index), tag('p', tag('bdi.strong', step), number > 0 && dim(` #${number + 1}`)),
+  dim(index), tag('p', tag('bdi.strong', step), number > 1 && dim(` #${number}`)),
   tag('p', tag('span', { class: event === 'refused' ? 'bad' : 'dim' }, spaced(event)),
     event === 'wait_began' && dim(', ', deadlineText(until)),
     result && result.text !== 'null' && [' ', tag('bdi.code', compactValue(result))]));

@@ -7,7 +7,7 @@ use axum::{Extension, Json};
 use gristmill::ClusterIdentity;
 use gristmill::monitoring::Operation;
 use gristmill::report::internal::{
-    self, CallQuery, Filter, Inspector, Item, OpenWait, Status, StepQuery, WakeCommand, hex, wall_clock,
+    self, CallQuery, EndWaitCommand, Filter, Inspector, Item, OpenWait, Status, StepQuery, hex, wall_clock,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -94,8 +94,8 @@ pub(crate) async fn wake(
 
     let subject = describe_wait(&job, wait);
     let text = format!("Ended {subject}. {}", consequence(&job, wait));
-    let command = WakeCommand { grain: job.grain.clone(), job: job.id.clone(), steps: job.steps, wait: wait.index };
-    internal::record_command(&context, Operation::WakeJob(subject.clone()), &user.name, &options.why);
+    let command = EndWaitCommand { grain: job.grain.clone(), job: job.id.clone(), steps: job.steps, wait: wait.index };
+    internal::record_command(&context, Operation::EndWait(subject.clone()), &user.name, &options.why);
     detached(async move {
         const CHANGED: &str = "the job has continued in the meantime: repeat the command if it is still in that wait";
         let (why, error) = match inspector.wake(command).await {
@@ -147,7 +147,7 @@ impl WaitParameters {
             [wait] => format!("the wait {:?} has no timeout: meet its condition, or discard the job", wait.name),
             [] if job.waits.is_empty() => "the job is in no wait: if it has failed, retry it".into(),
             [] => format!("the job is not in that wait, but in {all}"),
-            _ => format!("the job is in several waits, so select one with `step`: {all}"),
+            _ => format!("the job is in several waits, so select one with `--step` or `?step=`: {all}"),
         }))
     }
 }

@@ -136,6 +136,9 @@ pub(crate) enum Command {
         /// The name of the wait, if the job is in several
         #[arg(long, value_name = "NAME", allow_hyphen_values = true)]
         step: Option<String>,
+        /// The wait's index, which `gristmill job` shows; required with --yes, so that a repeat ends no later wait
+        #[arg(long, required_if_eq("yes", "true"))]
+        index: Option<u32>,
         #[command(flatten)]
         options: OperationOptions,
     },

@@ -31,17 +31,23 @@ pub(crate) enum CommandError {
     OldServer(String),
     #[error("not found: {0}. `gristmill members` lists the members, and `gristmill status` the kinds.")]
     NotFound(String),
+    #[error("not found: {0}. `gristmill calls KIND/NAME` lists the jobs of a grain.")]
+    JobNotFound(String),
     #[error("rejected: {0}. Nothing has changed.")]
     Rejected(String),
 }
 
 impl CommandError {
+    pub(crate) fn about_job(self) -> Self {
+        if let Self::NotFound(why) = self { Self::JobNotFound(why) } else { self }
+    }
+
     pub(crate) const fn exit_code(&self) -> u8 {
         match self {
             Self::Usage(_) | Self::NotConfirmed | Self::Output(_) => 2,
             Self::NoResponse { .. } | Self::Unavailable(_) | Self::Timeout(_) | Self::UnknownOutcome(_) => 3,
             Self::AccessDenied(_) => 4,
-            Self::NotFound(_) | Self::Rejected(_) | Self::OldServer(_) => 5,
+            Self::NotFound(_) | Self::JobNotFound(_) | Self::Rejected(_) | Self::OldServer(_) => 5,
         }
     }
 }

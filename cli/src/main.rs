@@ -54,7 +54,7 @@ fn run(Arguments { command, connection, json }: Arguments) -> Result<ExitCode, C
         }
         Command::Job { job, page } => {
             let steps = List { path: &job.path(), filter: "", field: "steps", default_limit: 100 };
-            steps.print(client, out, page, render::job)
+            steps.print(client, out, page, render::job).map_err(CommandError::about_job)
         }
         Command::Grain { grain } => out.print(&client.get(&grain.path(), "kind")?, render::grain),
         Command::Grains { kind, page } => {
@@ -80,8 +80,9 @@ fn run(Arguments { command, connection, json }: Arguments) -> Result<ExitCode, C
         Command::Drain { member, grace, options } => Operation::Drain { member, grace }.execute(client, out, &options),
         Command::Host { member, options } => Operation::Host(member).execute(client, out, &options),
         Command::End { grain, options } => Operation::End(grain).execute(client, out, &options),
-        Command::Wake { job, step, options } => {
-            Operation::Wake { job, step, index: None }.execute(client, out, &options)
+        Command::Wake { job, step, index, options } => {
+            let index = index.map(|index| index.to_string());
+            Operation::Wake { job, step, index }.execute(client, out, &options).map_err(CommandError::about_job)
         }
         Command::Retry { calls, options } => Operation::Retry(calls.filter).execute(client, out, &options),
         Command::Discard { calls, options } => Operation::Discard(calls.filter).execute(client, out, &options),

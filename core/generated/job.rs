@@ -108,7 +108,7 @@ impl ::prost::Name for ListedStep {
 }
 /// An operator's command to end a wait.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct WakeCommand {
+pub struct EndWaitCommand {
     /// The job's grain.
     #[prost(message, required, tag = "1")]
     pub grain: ClusterIdentity,
@@ -122,14 +122,14 @@ pub struct WakeCommand {
     #[prost(uint32, tag = "4")]
     pub wait: u32,
 }
-impl ::prost::Name for WakeCommand {
-    const NAME: &'static str = "WakeCommand";
+impl ::prost::Name for EndWaitCommand {
+    const NAME: &'static str = "EndWaitCommand";
     const PACKAGE: &'static str = "gristmill.job";
     fn full_name() -> ::prost::alloc::string::String {
-        "gristmill.job.WakeCommand".into()
+        "gristmill.job.EndWaitCommand".into()
     }
     fn type_url() -> ::prost::alloc::string::String {
-        "/gristmill.job.WakeCommand".into()
+        "/gristmill.job.EndWaitCommand".into()
     }
 }
 /// What a record says about its step.

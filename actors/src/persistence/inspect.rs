@@ -16,7 +16,7 @@ mod tests;
 
 use std::time::Duration;
 
-use gristmill_core::transaction::inspection::{Filter, Item, ListedStep, Refusal, StepQuery, WakeCommand};
+use gristmill_core::transaction::inspection::{EndWaitCommand, Filter, Item, ListedStep, Refusal, StepQuery};
 use gristmill_core::transaction::recovery::RECEIPT;
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::{Order, StorageError};
@@ -80,7 +80,7 @@ enum Body {
     #[prost(message, tag = "10")]
     Steps(StepQuery),
     #[prost(message, tag = "11")]
-    Wake(WakeCommand),
+    Wake(EndWaitCommand),
     #[prost(message, tag = "4")]
     Names(NameQuery),
     #[prost(message, tag = "5")]
@@ -141,7 +141,7 @@ impl Inspector {
     }
 
     /// Ends a wait of a job. Returns `false` if the job has changed since it was listed.
-    pub async fn wake(&self, command: WakeCommand) -> Result<bool, InspectError> {
+    pub async fn wake(&self, command: EndWaitCommand) -> Result<bool, InspectError> {
         Ok(self.ask(Body::Wake(command)).await?.is_woken)
     }
 

@@ -20,7 +20,7 @@ pub(crate) fn step(step: &ListedStep) -> Value {
     json!({
         "index": step.index,
         "step": step.name,
-        "number": step.number,
+        "number": step.number.saturating_add(1),
         "event": event,
         "until": step.until.map(time),
         "result": step.result.clone().map(|data| value(&Excerpt { data, size: step.result_size })),

@@ -15,8 +15,8 @@ pub(crate) fn job(buffer: &mut TextBuffer, page: &Value) {
 
     let row = |it: &Value| {
         let [index, mut step, event] = texts(it, ["index", "step", "event"]);
-        if let Some(number @ 1..) = it["number"].as_u64() {
-            step += &format!(" #{}", number + 1);
+        if let Some(number @ 2..) = it["number"].as_u64() {
+            step = format!("{step} #{number}");
         }
         let result = if event == "wait_began" { deadline(&it["until"], now) } else { stored(&it["result"]) };
         (if event == "refused" { Warning } else { Plain }, [index, step, event.replace('_', " "), result])

@@ -15,6 +15,6 @@ pub use self::filter::Filter;
 pub use self::item::{Excerpt, Item, Status};
 pub use self::refusal::Refusal;
 pub use self::summary::{Backlog, Group, LARGE_BACKLOG, LONG_WAIT, Summary};
-pub use super::job::{ListedStep, OpenWait, StepEvent, StepQuery, WakeCommand};
+pub use super::job::{EndWaitCommand, ListedStep, OpenWait, StepEvent, StepQuery};
 pub use super::stored::subscription::topic_name;
 pub use super::stored::topic_backlog::TopicBacklog;

@@ -61,7 +61,7 @@ pub use self::patch::Patch;
 pub use self::pending::PendingJob;
 pub use self::plan::{HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Plan, Planner, Runners};
 pub use self::refused::RefusedSteps;
-pub use self::schema::{ListedStep, OpenWait, OtherWaits, StepEvent, StepQuery, WakeCommand};
+pub use self::schema::{EndWaitCommand, ListedStep, OpenWait, OtherWaits, StepEvent, StepQuery};
 pub use self::suspicion::Suspicion;
 pub(crate) use self::table::StartedJob;
 pub use self::table::{Admission, JobError, JobTurn, Jobs, WAKE_INTERVAL, wake_up_id};

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use gristmill_core::request::Unresolved;
-use gristmill_core::transaction::inspection::{Item, ListedStep, StepQuery, WakeCommand};
+use gristmill_core::transaction::inspection::{EndWaitCommand, Item, ListedStep, StepQuery};
 use gristmill_core::transaction::job::{JOB, JobId, Jobs, Message, Position, Records, Reply, Request};
 use gristmill_core::transaction::keys::{self, Table};
 use gristmill_core::transaction::{NewState, StateChange};
@@ -46,9 +46,9 @@ pub(super) async fn add_waits(storage: &Store, job: &mut Item, depth: u32) -> Re
 pub(super) async fn wake(
     cluster: &ClusterContext,
     storage: &Store,
-    command: WakeCommand,
+    command: EndWaitCommand,
 ) -> Result<bool, InspectError> {
-    let WakeCommand { grain, job, steps, wait } = command;
+    let EndWaitCommand { grain, job, steps, wait } = command;
     let record = read(storage, &grain, &job, wait..wait.saturating_add(1)).await?.0.remove(&wait);
     let Some(deadline) = record.filter(|record| record.deadline().is_some()) else { return Ok(false) };
     let message = Message {

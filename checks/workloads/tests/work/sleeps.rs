@@ -190,7 +190,7 @@ fn races_list_their_open_waits_and_no_losers() {
         let test = Test::start(world, Shape::Races).await;
         let job = test.listed(3, &["reply", "loser", "limit"]).await;
         assert_eq!(column(&job["waits"], "has_condition"), json!([true, false, false]));
-        assert_mentions(&test.plan("").await, "several waits");
+        assert_mentions(&test.plan("").await, "several waits, so select one with `--step`");
 
         world.inject(Fault::new(Action::RestartAll, 0, Duration::ZERO));
         world.settle().await;

@@ -44,6 +44,8 @@ pub struct Journal {
     pub expected: ExpectedSteps,
     /// What an operator's retry would run again.
     pub refused: RefusedSteps,
+    /// The steps that a timer has dropped. They show how far the job has got, but never make it diverge.
+    dropped: ExpectedSteps,
     races: Races,
     deadlines: Deadlines,
     open_calls: BTreeMap<StepKey, OpenCall>,
@@ -119,6 +121,8 @@ impl Journal {
             if !step.is_timeout() {
                 journal.order.expect(index);
                 journal.expected.add(&step, index);
+            } else if step.patch_name().is_none() {
+                journal.dropped.add(&Step { number: !step.number, ..step.clone() }, index);
             }
             // Any record of version 0.1.2 may have won a race, whose losers a replay has to reach too.
             let is_concurrent = step.is_concurrent || step.kind() == StepKind::Unknown;
@@ -156,6 +160,7 @@ impl Journal {
             }
         }
         self.expected.reach(&step, recorded_kind);
+        self.dropped.reach(&step, StepKind::Unknown);
         Some(step)
     }
 
@@ -168,28 +173,35 @@ impl Journal {
 
         if self.recorded.contains_key(&StepKey::of(&record)) {
             Patch::Recorded
-        } else if self.has_record_ahead() {
+        } else if self.has_record_from(self.order.position_of_branch()) {
             Patch::Skipped
         } else {
             Patch::New(record)
         }
     }
 
+    /// The names of the recorded and the dropped steps that are not reached yet.
+    #[must_use]
+    pub fn unreached_names(&self) -> Vec<String> {
+        [self.expected.names(), self.dropped.names()].concat()
+    }
+
     /// Notes that this version has no step with this name, on purpose.
     pub fn remove_step(&mut self, name: &str) {
         self.expected.remove(name);
+        self.dropped.remove(name);
         self.deadlines.remove(name);
     }
 
     /// Adds to a record what else the job is doing. The function must have polled all its branches by now.
     pub fn annotate(&self, record: &mut Step) {
         record.is_concurrent |= self.order.is_concurrent(record);
-        record.is_in_order = !self.has_record_ahead();
+        record.is_in_order = !self.has_record_from(self.order.position);
         record.other_waits = self.deadlines.other_waits(record);
     }
 
-    fn has_record_ahead(&self) -> bool {
-        self.expected.has_record_from(self.order.position)
+    fn has_record_from(&self, index: u32) -> bool {
+        self.expected.has_record_from(index) || self.dropped.has_record_from(index)
     }
 
     /// Notes that the next step with this name is a call.

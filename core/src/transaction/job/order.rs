@@ -116,7 +116,7 @@ impl StepOrder {
         self.opened_at_return = self.opened;
         // Another branch may be held up by an added step, and reach earlier records after that.
         if let Some(position) = step.position
-            && self.open.values().all(|step| step.position.is_some())
+            && (position < self.position || self.open.values().all(|step| step.position.is_some()))
         {
             self.position = position;
         }
@@ -169,6 +169,12 @@ impl StepOrder {
             open.result = Some(Place { index, is_concurrent: step.is_concurrent, is_in_order: step.is_in_order });
             self.unconsumed.insert(index);
         }
+    }
+
+    /// The position of the code that runs now. Unless a result has resumed it, it may be a branch that a timer has held
+    /// up, and so be before any record.
+    pub(super) const fn position_of_branch(&self) -> u32 {
+        if self.opened_at_return == 0 { 0 } else { self.position }
     }
 
     /// Adds a record of an earlier attempt.

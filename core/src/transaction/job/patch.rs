@@ -9,6 +9,7 @@
 //! replay may poll their branches after this one.
 //!
 //! Source: `patched` of Temporal, which answers once for a whole workflow. Here, each pass of a loop has an answer.
+//! See decision 81.
 
 use alloc::format;
 

@@ -184,7 +184,7 @@ impl<G: GrainState> Job<G> {
     /// A job that has recorded them is then neither reported as diverged nor [held](crate::Kind::hold_diverged_jobs).
     /// It records nothing, and a step that still has such a name still returns its recorded result.
     pub fn removed_steps(&self, is_removed: impl Fn(&str) -> bool) {
-        let names = self.run.lock().journal.expected.names();
+        let names = self.run.lock().journal.unreached_names();
         for name in names.iter().filter(|name| is_removed(name)) {
             self.run.lock().journal.remove_step(name);
         }

@@ -29,6 +29,22 @@ pub(crate) const DEFECTS: &[Defect] = &[
         text: "&steps.to_be_bytes()",
         replacement: "&(if $ON { 0 } else { steps }).to_be_bytes()",
     },
+    // A replay does not find the record of a patch that it has passed.
+    Defect {
+        name: "ForgottenPatch",
+        rule: "patch_applies_to_a_new_job",
+        file: "core/src/transaction/job/journal.rs",
+        text: "if self.recorded.contains_key(&StepKey::of(&record))",
+        replacement: "$0 && !($ON && self.has_record_from(self.order.position_of_branch()))",
+    },
+    // An operator's end of a wait succeeds without a commit.
+    Defect {
+        name: "UnstoredWake",
+        rule: "wake_is_stored_before_its_reply",
+        file: "actors/src/grain/struct_grain/job/turns.rs",
+        text: "Some(Request::EndWait(wait)) =>",
+        replacement: "Some(Request::EndWait(_)) if $ON => return Ok(reply(Vec::new(), is_applied)), $0",
+    },
     // A call that has succeeded stays the loser against its time limit.
     Defect {
         name: "LostRace",

@@ -1,6 +1,6 @@
 //! An operator's commands for the jobs of a ledger.
 
-use gristmill::report::internal::{CallCommand, CallQuery, Filter, Inspector, Status, WakeCommand};
+use gristmill::report::internal::{CallCommand, CallQuery, EndWaitCommand, Filter, Inspector, Status};
 
 use crate::caller::Caller;
 use crate::change::Grain;
@@ -39,7 +39,7 @@ pub(super) async fn wake(caller: &Caller, job: &PlannedJob) {
             && let [wait] = &*item.waits
         {
             caller.recorder.record(WakingJob(number));
-            let command = WakeCommand { grain: item.grain, job: item.id, steps: item.steps, wait: wait.index };
+            let command = EndWaitCommand { grain: item.grain, job: item.id, steps: item.steps, wait: wait.index };
             if inspector.wake(command).await == Ok(true) {
                 caller.recorder.record(WokenJob(number));
             }

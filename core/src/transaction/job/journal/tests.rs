@@ -225,3 +225,45 @@ fn race_is_final_once_any_attempt_has_reached_another_step() {
     race(&mut recorded);
     assert_eq!(recorded.take_reversal(), None);
 }
+
+fn journal_in_order(records: &[(&str, u32)]) -> Journal {
+    let steps = records.iter().map(|&(name, number)| Step { number, is_in_order: true, ..concurrent(name) });
+    journal(&Vec::from_iter(steps))
+}
+
+fn replay_result(journal: &mut Journal, name: &str) {
+    journal.open(name, StepKind::Work).unwrap();
+    assert!(!journal.order.may_return(name));
+    assert_eq!(journal.order.release(), [name]);
+    assert!(journal.order.may_return(name));
+    journal.close(name).unwrap();
+}
+
+#[test]
+fn branch_that_a_timer_holds_up_has_passed_its_patches() {
+    let mut journal = journal_in_order(&[("first", 0), ("second", 0), ("other branch", 0)]);
+    replay_result(&mut journal, "other branch");
+    journal.open("unrecorded", StepKind::Work).unwrap();
+    journal.order.release();
+
+    for name in ["first", "second"] {
+        assert_eq!(journal.patch(name), Patch::Skipped);
+        replay_result(&mut journal, name);
+    }
+    assert!(matches!(journal.patch("last"), Patch::New(_)));
+}
+
+#[test]
+fn dropped_step_counts_for_patches_but_not_for_divergence() {
+    let mut journal = journal_in_order(&[("poll", !0), ("poll", !1), ("removed", !0), ("+patch other", !0)]);
+    assert_eq!(journal.expected.divergence(), None);
+    assert_eq!(journal.unreached_names(), ["poll", "removed"]);
+    journal.remove_step("removed");
+
+    for _ in 0..2 {
+        assert_eq!(journal.patch("warning"), Patch::Skipped);
+        journal.open("poll", StepKind::Work).unwrap();
+        journal.close("poll").unwrap();
+    }
+    assert!(matches!(journal.patch("warning"), Patch::New(_)));
+}
