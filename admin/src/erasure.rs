@@ -46,6 +46,7 @@ pub(crate) async fn plan(state: SharedState, scope: Scope) -> CommandResult {
     };
     Ok(Json(json!({
         "text": text,
+        "selection": erasure.to_string(),
         "seconds": 1 + counts.total_grains() / GRAINS_PER_SECOND,
         "grains": counts.grains,
         "scheduled_calls": counts.scheduled_calls,
@@ -70,14 +71,13 @@ pub(crate) async fn execute(state: SharedState, user: Extension<User>, scope: Sc
     .await
 }
 
-/// A misspelled `first_part` must not select the whole kind.
 fn erasure(operator: &Operator, Parameters(parameters): Scope) -> Result<Erasure, ApiError> {
     let (kinds, others): (Vec<_>, Vec<_>) = parameters.into_iter().partition(|(name, _)| name == "kind");
     let erasure = operator.erase_all(kinds.into_iter().map(|(_, kind)| kind));
     match &others[..] {
-        [] => Ok(erasure),
+        [(name, value)] if name == "whole_kind" && value == "true" => Ok(erasure.whole_kind()),
         [(name, part)] if name == "first_part" => Ok(erasure.__first_part_text(part.clone())),
-        _ => Err(ApiError::invalid("the only parameters are `kind`, which may be repeated, and one `first_part`")),
+        _ => Err(ApiError::invalid("besides `kind`, pass exactly one `first_part=PART` or `whole_kind=true`")),
     }
 }
 

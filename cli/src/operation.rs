@@ -63,7 +63,7 @@ impl Operation {
         let timeout = OPERATION_TIMEOUT.saturating_add(Duration::from_secs(expected));
         let post = |timeout| client.post(&self.path(), &token, &body, timeout);
         let result = match self {
-            Self::EraseAll(_) => progress::show_during(client, || post(ERASURE_TIMEOUT))?,
+            Self::EraseAll(_) => progress::show_during(client, &plan, || post(ERASURE_TIMEOUT))?,
             _ => post(timeout)?,
         };
         out.print(&result, render::message)

@@ -1,4 +1,4 @@
-//! Shows the progress of erasures, which their nodes write to the event log.
+//! Shows the progress of an erasure, which its node writes to the event log.
 
 use std::collections::HashSet;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -14,15 +14,16 @@ use crate::render;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Prints each new entry to standard error while a request is in flight.
-pub(crate) fn show_during<T>(client: &AdminClient, request: impl FnOnce() -> T) -> T {
-    let mut seen: HashSet<_> = entries(client).map(|entry| text(&entry["id"])).collect();
+/// Prints each new entry about the planned grains to standard error while a request is in flight.
+pub(crate) fn show_during<T>(client: &AdminClient, plan: &Value, request: impl FnOnce() -> T) -> T {
+    let wanted = format!("is erasing {}", text(&plan["selection"]));
+    let mut seen: HashSet<_> = entries(client, &wanted).map(|entry| text(&entry["id"])).collect();
     let (in_flight, ended) = mpsc::channel::<()>();
     thread::scope(|scope| {
         let _in_flight = in_flight;
         scope.spawn(move || {
             while ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                for entry in entries(client).filter(|entry| seen.insert(text(&entry["id"]))) {
+                for entry in entries(client, &wanted).filter(|entry| seen.insert(text(&entry["id"]))) {
                     render_stderr(&entry, render::event);
                 }
             }
@@ -32,7 +33,7 @@ pub(crate) fn show_during<T>(client: &AdminClient, request: impl FnOnce() -> T) 
 }
 
 /// If the server fails, the request itself reports that.
-fn entries(client: &AdminClient) -> impl Iterator<Item = Value> {
+fn entries(client: &AdminClient, wanted: &str) -> impl Iterator<Item = Value> {
     let events = client.events(Repeats::Separate).unwrap_or_default();
-    events.into_iter().filter(|event| text(&event["text"]).starts_with("is erasing "))
+    events.into_iter().filter(move |event| text(&event["text"]) == wanted)
 }

@@ -18,7 +18,7 @@ const ATTEMPTS: usize = 3;
 
 /// [`Item::check_discard`], with the hosts that this node knows.
 pub(super) fn check_discard(cluster: &ClusterContext, filter: &Filter, item: &Item) -> Result<(), Refusal> {
-    item.check_discard(filter, cluster.current_node().view.has_recent_host(&item.grain.kind))
+    item.check_discard(filter, !cluster.current_node().view.is_kind_removed(&item.grain.kind))
 }
 
 /// Adds the calls that it changes to `count`. The others have changed since they were listed.

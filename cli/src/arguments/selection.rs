@@ -56,6 +56,7 @@ pub(crate) struct OneJob {
 #[derive(Args)]
 #[group(skip)]
 #[command(group = ArgGroup::new("kinds").args(["positional", "kind"]).required(true).multiple(true))]
+#[command(group = ArgGroup::new("scope").args(["first_part", "whole_kind"]).required(true))]
 pub(crate) struct ManyGrains {
     /// The kinds, such as chat; name those that call each other together
     #[arg(value_name = "KIND", value_parser = NonEmpty::new())]
@@ -66,6 +67,9 @@ pub(crate) struct ManyGrains {
     /// Only the grains whose name is PART, or is a tuple that begins with it, such as a tenant
     #[arg(long, value_name = "PART", allow_negative_numbers = true, value_parser = NonEmpty::new())]
     first_part: Option<String>,
+    /// All grains of the kinds, of every tenant
+    #[arg(long)]
+    whole_kind: bool,
 }
 
 /// An empty value is an error, so that an unset shell variable does not select everything.
@@ -128,7 +132,8 @@ impl ManyGrains {
     pub(crate) fn query(&self) -> String {
         let kinds = self.positional.iter().chain(&self.kind).map(|kind| format!("kind={}", segment(kind)));
         let part = self.first_part.iter().map(|part| format!("first_part={}", segment(part)));
-        part.chain(kinds).collect::<Vec<_>>().join("&")
+        let whole = self.whole_kind.then(|| "whole_kind=true".to_owned());
+        part.chain(whole).chain(kinds).collect::<Vec<_>>().join("&")
     }
 }
 

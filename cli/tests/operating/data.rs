@@ -205,7 +205,9 @@ async fn data_needs_a_right_of_its_own() {
         }
         server.run(&["data", "wallet/alice", "--user", "operator"]).assert_error(4, "data access");
         server.run(&["erase", "wallet/alice", "--user", "operator"]).assert_error(4, "operator has no data access");
-        server.run(&["erase-all", "wallet", "--user", "operator"]).assert_error(4, "operator has no data access");
+        server
+            .run(&["erase-all", "wallet", "--whole-kind", "--user", "operator"])
+            .assert_error(4, "operator has no data access");
         server.run(&["discard", "--id", &id, "--yes", "--user", "auditor"]).assert_error(4, "read-only access");
     }
 
@@ -286,24 +288,29 @@ async fn erase_all_removes_a_tenant_and_then_the_kind() {
 
     erase(&["--first-part", "", "--yes"]).assert_error(2, "--first-part");
     erase(&["--first-part", "--yes"]).assert_error(2, "--first-part");
-    erase(&["--kind", "gristmill", "--yes"]).assert_error(5, "internal");
-    erase(&["walet", "--dry-run"]).assert_text(0, "walet: 0").assert_text(0, "spelling");
-    erase(&[]).assert_text(2, "all grains of wallet deletes 3 grains").assert_error(2, "--yes");
+    erase(&["--whole-kind", "--kind", "gristmill", "--yes"]).assert_error(5, "internal");
+    erase(&["--whole-kind", "walet", "--dry-run"]).assert_text(0, "walet: 0").assert_text(0, "spelling");
+    erase(&["acme2", "--yes"]).assert_error(2, "--whole-kind");
+    erase(&["--first-part", "1", "--whole-kind", "--yes"]).assert_error(2, "--whole-kind");
+    erase(&["--first-part", "1", "--first-part", "10", "--yes"]).assert_error(2, "--first-part");
+    erase(&["--whole-kind"]).assert_text(2, "all grains of wallet deletes 3 grains").assert_error(2, "--yes");
 
     erase(&["--first-part", "1", "--yes"]).assert_text(0, "Erased 2 grains.");
     assert_eq!(names(), json!(["[10,7]"]));
-    assert_eq!(erase(&["--yes", "--json"]).json()["grains"], json!({ "wallet": 1 }));
+    assert_eq!(erase(&["--whole-kind", "--yes", "--json"]).json()["grains"], json!({ "wallet": 1 }));
     assert_eq!(names(), json!([]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn erase_all_prints_only_new_progress() {
+async fn erase_all_prints_only_its_own_new_progress() {
     let polls = watch::Sender::new(0);
     let mut polled = polls.subscribe();
     let events = move || async move {
         polls.send_modify(|polls| *polls += 1);
         let event = |id| json!({ "id": id, "text": "is erasing all grains of wallet", "why": format!("{id} so far") });
-        Json(json!({ "events": (0..*polls.borrow()).map(event).collect::<Vec<_>>() }))
+        let count = *polls.borrow();
+        let other = json!({ "id": 1_000 + count, "text": "is erasing all grains of wallet, zebra" });
+        Json(json!({ "events": (0..count).map(event).chain([other]).collect::<Vec<_>>() }))
     };
     let erase = move || async move {
         polled.wait_for(|polls| *polls > 1).await.unwrap();
@@ -312,8 +319,16 @@ async fn erase_all_prints_only_new_progress() {
     let router = Router::new()
         .route("/api/session", get(async || Json(json!({ "token": "token" }))))
         .route("/api/events", get(events))
-        .route("/api/erase-all", get(async || Json(json!({ "text": "The plan." }))).post(erase));
-    let output = TestServer::from_router(router).await.command(&["erase-all", "wallet", "--yes"]).output().unwrap();
+        .route(
+            "/api/erase-all",
+            get(async || Json(json!({ "text": "The plan.", "selection": "all grains of wallet" }))).post(erase),
+        );
+    let output = TestServer::from_router(router)
+        .await
+        .command(&["erase-all", "wallet", "--whole-kind", "--yes"])
+        .output()
+        .unwrap();
     let progress = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.success() && progress.contains(": 1 so far") && !progress.contains(": 0 so"), "{progress}");
+    assert!(!progress.contains("zebra"), "{progress}");
 }

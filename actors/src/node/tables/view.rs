@@ -26,6 +26,7 @@ pub(crate) struct View {
     last_departure: AtomicU64,
     /// When each kind last lost a host. The next topology removes the entries that have expired.
     lost_hosts: Mutex<BTreeMap<KindName, Instant>>,
+    started: Instant,
 }
 
 /// The reason and expiry of a block, as reported to the blocked member.
@@ -43,6 +44,7 @@ impl View {
             blocks: ArcSwap::default(),
             last_departure: AtomicU64::new(wall_clock()),
             lost_hosts: Mutex::default(),
+            started: Instant::now(),
         }
     }
 
@@ -83,6 +85,11 @@ impl View {
     pub(crate) fn has_recent_host(&self, kind: &str) -> bool {
         self.has_running_host(kind)
             || lock(&self.lost_hosts).get(kind).is_some_and(|at| at.elapsed() < HOST_RESTART_TIME)
+    }
+
+    /// Whether the kind has had no host for longer than a restart takes. A new node instance cannot know that yet.
+    pub(crate) fn is_kind_removed(&self, kind: &str) -> bool {
+        self.started.elapsed() >= HOST_RESTART_TIME && !self.has_recent_host(kind)
     }
 
     /// Takes over what the previous instance of this node knows about recent hosts.

@@ -34,7 +34,7 @@ impl ErasureBatch {
 
     /// Without a host, each deletion would read all entries. If the kind is deployed again, its indexes are rebuilt.
     async fn remove_unhosted_indexes(&self, cluster: &ClusterContext, storage: &Store) -> Result<(), StorageError> {
-        let is_unhosted = |kind: &str| !cluster.current_node().view.has_recent_host(kind);
+        let is_unhosted = |kind: &str| cluster.current_node().view.is_kind_removed(kind);
         if !self.grains.iter().any(|grain| is_unhosted(&grain.kind)) {
             return Ok(());
         }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::transaction::erasure::{PassEnd, Passes};
-use gristmill_messages::ClusterIdentity;
+use gristmill_messages::{ClusterIdentity, logging};
 use tokio::time::sleep;
 
 pub use self::error::ErasureError;
@@ -42,29 +42,41 @@ pub struct Erasure {
     observer: Observer,
 }
 
-impl Erasure {
+/// The kinds of an erasure. Choose either one tenant or all their grains to get the [`Erasure`].
+#[derive(Debug, Clone)]
+#[must_use = "choose `first_part` or `whole_kind`"]
+pub struct ErasureKinds(Erasure);
+
+impl ErasureKinds {
     pub(super) fn new(cluster: ClusterContext, user: String, reason: String, kinds: BTreeSet<String>) -> Self {
         let scope = ErasureScope { kinds: kinds.into_iter().collect(), first_part: None };
-        Self { cluster, user, reason, scope, observer: Arc::new(|_| ()) }
+        Self(Erasure { cluster, user, reason, scope, observer: Arc::new(|_| ()) })
     }
 
-    /// Restricts the erasure to the grains whose name is a tuple with this first element, or is this value itself.
+    /// Selects all grains of the kinds, of every tenant.
+    pub fn whole_kind(self) -> Erasure {
+        self.0
+    }
+
+    /// Selects the grains whose name is a tuple with this first element, or is this value itself and not a tuple.
     ///
     /// The part `1` selects the names `1` and `(1, 7)`, but neither `(10, 7)` nor the string `"1/7"`. As in a name, the
     /// number `1` and the string `"1"` are the same. An empty string is [invalid](ErasureError::Invalid).
     #[cfg(feature = "serde")]
     #[doc(alias = "tenant", alias = "prefix")]
-    pub fn first_part(self, part: impl serde::Serialize) -> Self {
+    pub fn first_part(self, part: impl serde::Serialize) -> Erasure {
         self.__first_part_text(crate::call::json::name_to_text(&part))
     }
 
     /// For the crate `gristmill-admin`, which does not need the feature `serde`. Not a stable API.
     #[doc(hidden)]
-    pub fn __first_part_text(mut self, part: String) -> Self {
-        self.scope.first_part = Some(part);
-        self
+    pub fn __first_part_text(mut self, part: String) -> Erasure {
+        self.0.scope.first_part = Some(part);
+        self.0
     }
+}
 
+impl Erasure {
     /// Calls a function with the counts so far, whenever they have grown. It must not block.
     pub fn on_progress(self, observer: impl Fn(&ErasureCounts) + Send + Sync + 'static) -> Self {
         Self { observer: Arc::new(observer), ..self }
@@ -78,7 +90,7 @@ impl Erasure {
         self.validate()?;
         let mut progress = self.progress();
         Pass::new(&self.cluster, &self.scope, Mode::Count, &mut progress).run().await?;
-        Ok(progress.counts)
+        Ok(self.with_unknown_kinds(progress.counts))
     }
 
     /// Erases the grains, and returns once a further search has found no data of them. Dropping the future stops the
@@ -96,7 +108,7 @@ impl Erasure {
         let error = result.as_ref().err().map(ToString::to_string);
         let text = format!("{verb} {self} ({} deleted), for {}", progress.counts.total_grains(), self.user);
         record_result(&self.cluster, &text, error.as_deref());
-        result.map(|()| progress.counts)
+        result.map(|()| self.with_unknown_kinds(progress.counts))
     }
 
     fn run_passes<'a>(&'a self, progress: &'a mut Progress) -> BoxFuture<'a, Result<(), ErasureError>> {
@@ -113,6 +125,16 @@ impl Erasure {
                 }
             }
         })
+    }
+
+    fn with_unknown_kinds(&self, mut counts: ErasureCounts) -> ErasureCounts {
+        for (kind, grains) in &counts.grains {
+            if *grains == 0 && !self.cluster.current_node().view.has_recent_host(kind) {
+                logging::warn!(%kind, "an erasure has found no grain and no host of a kind: check its spelling");
+                counts.unknown_kinds.push(kind.clone());
+            }
+        }
+        counts
     }
 
     fn validate(&self) -> Result<(), ErasureError> {

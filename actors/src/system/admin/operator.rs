@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::node::context::ClusterContext;
 use crate::runtime::clock::milliseconds;
-use crate::system::admin::erasure::Erasure;
+use crate::system::admin::erasure::ErasureKinds;
 use crate::system::admin::report::{ReportError, Wanted, is_drained, kinds};
 use crate::system::admin::request::command::{CommandAction, CommandRefusal, OperatorCommand, may_drain};
 use crate::system::admin::request::{AdminRequest, AdminRequestBody, ask, owner};
@@ -25,7 +25,7 @@ const REJOIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Issues operator commands on behalf of a user. The member that executes a command publishes a
 /// [`ClusterEvent::Ordered`](crate::ClusterEvent::Ordered). A command that has been sent continues if its future is
-/// dropped, except for an [`Erasure`].
+/// dropped, except for an [erasure](Self::erase_all).
 ///
 /// ```
 /// # use gristmill::ClusterContext;
@@ -189,7 +189,7 @@ impl Operator {
         self.send(owner(self.cluster.current_node(), &grain)?, CommandAction::Deactivate(grain)).await
     }
 
-    /// Prepares the erasure of all grains of these kinds, which `first_part` can restrict to one tenant. No member
+    /// Prepares the erasure of these kinds: of one tenant with `first_part`, or of all with `whole_kind`. No member
     /// needs to host the kinds, and no interceptor runs.
     ///
     /// It [deletes](crate::GrainRef::delete) each grain that has stored data, a pending call or an activation, as
@@ -200,16 +200,16 @@ impl Operator {
     /// # use gristmill::ClusterContext;
     /// # use gristmill::monitoring::ErasureError;
     /// # async fn retire(context: ClusterContext) -> Result<(), ErasureError> {
-    /// let erasure = context.operator("oncall").reason("the feature was removed").erase_all(["voucher"]);
+    /// let erasure = context.operator("oncall").reason("the feature was removed").erase_all(["voucher"]).whole_kind();
     /// println!("{} grains are left", erasure.dry_run().await?.total_grains());
     /// erasure.run().await?;
     /// # Ok(())
     /// # }
     /// ```
     #[doc(alias = "delete", alias = "purge", alias = "GDPR")]
-    pub fn erase_all(&self, kinds: impl IntoIterator<Item = impl Into<String>>) -> Erasure {
+    pub fn erase_all(&self, kinds: impl IntoIterator<Item = impl Into<String>>) -> ErasureKinds {
         let kinds = kinds.into_iter().map(Into::into).collect();
-        Erasure::new(self.cluster.clone(), self.user.clone(), self.reason.clone(), kinds)
+        ErasureKinds::new(self.cluster.clone(), self.user.clone(), self.reason.clone(), kinds)
     }
 
     /// Asks a member to rejoin in the wanted state, unless it is in that state. Returns the next instance at its

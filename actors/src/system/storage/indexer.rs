@@ -178,7 +178,6 @@ impl Indexer {
         Ok(())
     }
 
-    /// Removes all entries: members without the index may have changed their states.
     /// Adds the entries of these grains, which follow `last`, without locking the grains.
     ///
     /// A grain may change between the read and the write, so each entry that was added or removed is then compared with

@@ -39,7 +39,7 @@ pub(super) async fn watch_stored_kinds(node: Arc<Node>, storage: Store) {
             logging::warn!(
                 kind,
                 "a kind has stored grains, but no member hosts it. Host it under its stored name, after a rename with \
-                 `#[gristmill::grain(kind = …)]`, or delete its data with `gristmill erase-all KIND`"
+                 `#[gristmill::grain(kind = …)]`, or delete its data with `gristmill erase-all --whole-kind KIND`"
             );
         }
         node.checks.set_unhosted_kinds(unhosted.reported());

@@ -343,7 +343,10 @@ impl Cases {
         self.check(&[("memory_thrashing", "the same grains")], |it| {
             it.diagnostics().memory.get_or_insert_default().thrashing_since = Some(NOW);
         });
-        for (kind, command) in [("order", "`gristmill erase-all order`"), ("-a b", "`gristmill erase-all -- '-a b'`")] {
+        for (kind, command) in [
+            ("order", "`gristmill erase-all --whole-kind order`"),
+            ("-a b", "`gristmill erase-all --whole-kind -- '-a b'`"),
+        ] {
             self.check(&[("unhosted_kind", command)], |it| {
                 it.diagnostics().unhosted_kinds.insert(kind.into(), NOW - 5 * MINUTE);
             });

@@ -22,7 +22,7 @@ fn problem(kind: &str) -> Problem {
     let effect = format!(
         "Its grains cannot be called, and their pending work waits. Host it under its stored name, after a rename with \
          `#[gristmill::grain(kind = {kind:?})]`. If it is obsolete, delete its data with \
-         `gristmill erase-all {argument}`."
+         `gristmill erase-all --whole-kind {argument}`."
     );
     Problem::new(Level::Warning, "unhosted_kind", About::Kind(kind), "has stored grains but no host")
         .effect(effect)

@@ -67,7 +67,7 @@ async fn only_the_tenant_is_erased(database: &Database) {
         }
     }
     note(&json!(10), "stored").schedule(json!(1)).await.unwrap();
-    assert_eq!(all.dry_run().await.unwrap().total_grains(), u64::from(MANY) + 10);
+    assert_eq!(all.clone().whole_kind().dry_run().await.unwrap().total_grains(), u64::from(MANY) + 10);
 
     for tenant in &tenants {
         let counts = all.clone().first_part(tenant).run().await.unwrap();
@@ -87,7 +87,7 @@ async fn activations_are_listed_in_pages() {
     for number in 0..300 {
         NoteClient::new(context, (json!(1), format!("{number:1000}"))).activate().await.unwrap();
     }
-    assert_eq!(context.operator("test").erase_all(["note"]).dry_run().await.unwrap().total_grains(), 300);
+    assert_eq!(context.operator("test").erase_all(["note"]).whole_kind().dry_run().await.unwrap().total_grains(), 300);
 }
 
 #[tokio::test]
@@ -95,6 +95,6 @@ async fn backend_without_transactions_cannot_erase() {
     let folder = Folder::new("erasure");
     let storage = RedbStorage::open(folder.0.join("data.redb")).unwrap();
     let cluster = TestCluster::builder().configure(move |config| config.storage(storage.clone())).start().await;
-    let result = cluster.member(0).context().operator("test").erase_all(["note"]).run().await;
+    let result = cluster.member(0).context().operator("test").erase_all(["note"]).whole_kind().run().await;
     assert!(matches!(result, Err(ErasureError::Unsupported(_))), "{result:?}");
 }

@@ -36,7 +36,15 @@ struct Deleted {
 
 /// The erasure of this grain's kind is about to begin.
 #[derive(Debug)]
-struct Erasing(Grain);
+struct Erasing {
+    grain: Grain,
+    started: Moment,
+}
+
+/// It has returned or timed out. This is missing if its caller has crashed.
+struct ErasureEnded {
+    started: Moment,
+}
 
 /// It has returned `Ok`.
 #[derive(Debug)]
@@ -45,9 +53,13 @@ struct Erased {
     started: Moment,
 }
 
-/// Whether an erasure may have cancelled a call to the grain in this commit. Its requests can arrive late.
-pub(crate) fn may_be_erased_at(history: &History, grain: Grain, commit: Moment) -> bool {
-    history.observed::<Erasing>().any(|erasing| erasing.0 == grain && erasing.at < commit)
+/// Whether an erasure may have cancelled a call to the grain in this commit. Its requests can arrive late, but they
+/// name only calls that were sent before it ended.
+pub(crate) fn may_be_erased_at(history: &History, grain: Grain, sent: Moment, commit: Moment) -> bool {
+    history.observed::<Erasing>().filter(|erasing| erasing.grain == grain && erasing.at < commit).any(|erasing| {
+        let ended = history.observed::<ErasureEnded>().find(|ended| ended.started == erasing.started);
+        sent.time <= ended.map_or(erasing.at.time + TIMEOUT, |ended| ended.at.time)
+    })
 }
 
 /// The call that the deleting turn sends must still be delivered.
@@ -93,9 +105,11 @@ async fn erase_all(mut caller: Caller) {
     caller.submit(Grain::Ledger(0), &change).await;
 
     let started = caller.recorder.now();
-    caller.recorder.record_and_note(Erasing(caller.announce_deletion(grain)));
-    let erasure = caller.context.operator("workload").erase_all([grain.identity().kind]);
-    if let Ok(Ok(_)) = timeout(TIMEOUT, erasure.run()).await {
+    caller.recorder.record_and_note(Erasing { grain: caller.announce_deletion(grain), started });
+    let erasure = caller.context.operator("workload").erase_all([grain.identity().kind]).whole_kind();
+    let result = timeout(TIMEOUT, erasure.run()).await;
+    caller.recorder.record(ErasureEnded { started });
+    if let Ok(Ok(_)) = result {
         caller.recorder.record_and_note(Deleted { grain, started });
         caller.recorder.record_and_note(Erased { grain, started });
     }

@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use crate::admin::AdminApi;
 use crate::deletion::traces_of;
-use crate::harness::{DAY, MINUTE, SECOND, eventually};
+use crate::harness::{DAY, MINUTE, SECOND, deploy, eventually};
 
 const NEWS: Topic<u32> = Topic::durable("news");
 
@@ -61,6 +61,10 @@ impl Doc {
     #[allow(deprecated)] // reminders
     async fn remind(&mut self, turn: &Turn<Self>) {
         turn.remind_every("edit", DAY).await.unwrap();
+    }
+
+    fn edit_daily(&mut self, turn: &Turn<Self>) {
+        turn.every(DAY).send(turn.me().edit());
     }
 
     fn listen(&mut self, turn: &Turn<Self>) {
@@ -144,7 +148,11 @@ fn doc(context: &ClusterContext, tenant: &str, number: u32) -> DocClient {
 }
 
 fn erasure(context: &ClusterContext) -> Erasure {
-    context.operator("test").erase_all(["doc", "lobby"]).first_part("acme")
+    erasure_of(context, "acme")
+}
+
+fn erasure_of(context: &ClusterContext, tenant: &str) -> Erasure {
+    context.operator("test").erase_all(["doc", "lobby"]).first_part(tenant)
 }
 
 async fn create(context: &ClusterContext, docs: u32) {
@@ -183,7 +191,7 @@ fn tenant_is_erased_with_its_pending_work() {
 
         assert_eq!(erasure(&context).run().await.unwrap(), plan);
         assert_erased(world).await;
-        assert_eq!(erasure(&context).first_part("acme2").dry_run().await.unwrap(), plan);
+        assert_eq!(erasure_of(&context, "acme2").dry_run().await.unwrap(), plan);
         assert_eq!(OfficeClient::new(&context, "office").refunds().await, Ok(4));
         assert_eq!(doc(&context, "acme", 4).edits().await, Ok(0));
         assert_eq!(LobbyClient::new(&context, "acme").enter().await, Ok(1));
@@ -229,7 +237,7 @@ fn kind_without_a_host_is_erased_with_its_index() {
         let office = OfficeClient::new(&context, "office");
         office.send_work("acme2".into()).await.unwrap();
 
-        let response = AdminApi::new(world).post("erase-all?kind=doc").await;
+        let response = AdminApi::new(world).post("erase-all?kind=doc&whole_kind=true").await;
         assert_eq!(response.body["grains"], json!({ "doc": 11 }), "{response:?}");
         eventually(world, MINUTE, "the kind is gone", async || traces_of(world, "doc").is_empty()).await;
         eventually(world, MINUTE, "all are refunded", async || office.refunds().await == Ok(8)).await;
@@ -301,16 +309,53 @@ fn invalid_selection_erases_nothing() {
     run_once(World::builder(), 0, async |world| {
         let context = world.start(1, kinds()).await;
         create(&context, 1).await;
-        assert!(matches!(erasure(&context).first_part("").run().await, Err(ErasureError::Invalid(_))));
+        assert!(matches!(erasure_of(&context, "").run().await, Err(ErasureError::Invalid(_))));
 
         let admin = AdminApi::new(world);
         let parts = ["first_part=", "first_part", "first_part=%00", "firstpart=acme", "first_part=a&first_part=acme"];
         let kinds = ["kind=", "kind=gristmill", "kind=topic", "kind=gristmill/topic", "kind=gristmill/receipt"];
-        let queries = parts.iter().chain(&kinds).map(|invalid| format!("kind=doc&{invalid}"));
+        let choices = ["kind=acme", "whole_kind=false", "whole_kind=", "whole_kind=true&first_part=acme"];
+        let queries = parts.iter().chain(&choices).map(|invalid| format!("kind=doc&{invalid}"));
+        let queries = queries.chain(kinds.map(|invalid| format!("whole_kind=true&kind=doc&{invalid}")));
         for path in queries.chain(["first_part=acme".into()]).map(|query| format!("erase-all?{query}")) {
             assert!(admin.get(&path).await["error"].is_string(), "{path}");
             assert_eq!(admin.post(&path).await.status, 400, "{path}");
         }
         assert_eq!(doc(&context, "acme", 0).edits().await, Ok(1));
+    });
+}
+
+#[test]
+fn misspelled_kind_is_reported() {
+    run_once(World::builder(), 0, async |world| {
+        let context = world.start(1, kinds()).await;
+        let erasure = context.operator("test").erase_all(["doc", "loby"]).first_part("acme");
+        assert_eq!(erasure.dry_run().await.unwrap().unknown_kinds, ["loby"]);
+        assert_eq!(erasure.run().await.unwrap().unknown_kinds, ["loby"]);
+    });
+}
+
+#[test]
+fn new_node_takes_no_kind_for_removed() {
+    run_once(World::builder(), 0, async |world| {
+        world.next_version(kinds());
+        let context = world.start(1, [Kind::of::<Office>()]).await;
+        deploy(world, Action::UpgradeAll).await;
+        create(&context, 1).await;
+        doc(&context, "acme2", 0).edit_daily().await.unwrap();
+        deploy(world, Action::RollbackAll).await;
+        world.inject(Fault::new(Action::Restart, 0, SECOND));
+        world.await_recovery().await;
+
+        let traces = traces_of(world, "acme2").len();
+        erasure(&context).run().await.unwrap();
+        assert_eq!(traces_of(world, "acme2").len(), traces, "the other tenant keeps its index entry");
+
+        world.jump(DAY + MINUTE);
+        let admin = AdminApi::new(world);
+        let discard = "calls/discard?status=waiting&kind=doc";
+        assert_ne!(admin.post(discard).await.body["count"], 1);
+        sleep(MINUTE).await;
+        assert_eq!(admin.post(discard).await.body["count"], 1);
     });
 }

@@ -57,7 +57,7 @@ async fn strand_an_order(world: &World, members: usize) -> AdminApi {
     assert!(is_healthy(&admin.get("cluster").await));
 
     world.jump(5 * MINUTE);
-    let problem = admin.only_problem(&[r#"grain(kind = \"order\")"#, "gristmill erase-all order"]).await;
+    let problem = admin.only_problem(&[r#"grain(kind = \"order\")"#, "gristmill erase-all --whole-kind order"]).await;
     assert_eq!([&problem["condition"], &problem["who"], &problem["level"]], ["unhosted_kind", "order", "warn"]);
     assert!(world.spawn_on(0, async |member| member.health().is_ok()).await.unwrap());
     admin

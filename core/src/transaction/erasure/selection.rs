@@ -21,12 +21,15 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// `first_part` is written like a name: as JSON, without quotes if it is a string. It selects the name that equals
-    /// it, and the JSON arrays that begin with it.
+    /// `first_part` is written like a name: as JSON, without quotes if it is a string. It selects the JSON arrays that
+    /// begin with it, and any other name that equals it.
     #[must_use]
     pub fn new(kinds: Vec<String>, first_part: Option<&str>) -> Self {
         let Some(part) = first_part else { return Self { kinds, prefixes: vec![String::new()] } };
-        let mut prefixes = vec![format!("{part}\0"), format!("[\"{}\"", escaped(part))];
+        let mut prefixes = vec![format!("[\"{}\"", escaped(part))];
+        if !is_tuple(part) {
+            prefixes.push(format!("{part}\0"));
+        }
         if is_unquoted_value(part) {
             prefixes.extend([format!("[{part},"), format!("[{part}]\0")]);
         }
@@ -91,6 +94,12 @@ fn escaped(text: &str) -> String {
         _ => String::from(character),
     };
     text.chars().map(escape).collect()
+}
+
+/// Whether a name has a first element, and so belongs to that tenant. `[draft]` has none.
+fn is_tuple(name: &str) -> bool {
+    let first = name.strip_prefix('[').and_then(|rest| rest.split([',', ']']).next());
+    is_unquoted_value(name) && first.is_some_and(|it| it.starts_with(['"', '[', '{']) || is_unquoted_value(it))
 }
 
 /// Whether the text can be exactly one element of a JSON array, other than a string. `1,2` and `[1` cannot.

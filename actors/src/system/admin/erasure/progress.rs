@@ -18,11 +18,13 @@ const MAX_LOG_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ErasureCounts {
-    /// The number of grains of each kind, including those that have only an activation or a waiting call. A misspelled
-    /// kind has 0.
+    /// The number of grains of each kind, including those that have only an activation or a waiting call.
     pub grains: BTreeMap<String, u64>,
     /// The number of calls and series that other grains have scheduled for them.
     pub scheduled_calls: u64,
+    /// The kinds that have neither a host nor a selected grain, and so may be misspelled. That is not an error, because
+    /// it also applies when the erasure of a removed kind is repeated. It is empty in a report of progress.
+    pub unknown_kinds: Vec<String>,
 }
 
 impl ErasureCounts {
@@ -47,7 +49,8 @@ pub(super) struct Progress {
 
 impl Progress {
     pub(super) fn new(description: String, kinds: &[String], observer: Observer) -> Self {
-        let counts = ErasureCounts { grains: kinds.iter().map(|kind| (kind.clone(), 0)).collect(), scheduled_calls: 0 };
+        let counts =
+            ErasureCounts { grains: kinds.iter().map(|kind| (kind.clone(), 0)).collect(), ..ErasureCounts::default() };
         let started = Instant::now();
         Self { counts, counted: BTreeSet::new(), description, observer, started, next_log: started + MIN_LOG_INTERVAL }
     }
@@ -65,7 +68,7 @@ impl Progress {
         }
     }
 
-    /// The command-line interface recognizes the entry by the beginning of its text.
+    /// The command-line interface recognizes the entry by its text.
     pub(super) fn log_if_due(&mut self, node: &Node) {
         let now = Instant::now();
         if now < self.next_log {

@@ -385,7 +385,7 @@ async fn erasure_waits_as_background_work() {
     let load = Load::new(&fixture, Form::Keyed, 50).await;
     prepare(200, async |number| fixture.worker(number).schedule_job(60 * MINUTE, SECOND).await).await;
 
-    let erasure = fixture.context().operator("test").erase_all(["worker"]);
+    let erasure = fixture.context().operator("test").erase_all(["worker"]).whole_kind();
     let erase = async { assert_eq!(erasure.run().await.unwrap().total_grains(), 200) };
     let waits = eventually("deletions wait in the background", async || {
         let report = fixture.context().report(Wanted::default().diagnostics()).await;

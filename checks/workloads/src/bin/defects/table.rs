@@ -21,6 +21,14 @@ pub(crate) const DEFECTS: &[Defect] = &[
         text: "if steps == 0",
         replacement: "$0 || $ON",
     },
+    // An erasure leaves the calls that other grains have scheduled.
+    Defect {
+        name: "ErasureSkipsSchedules",
+        rule: "erasure_leaves_no_earlier_call",
+        file: "actors/src/system/admin/erasure/pass.rs",
+        text: "self.search_storage(self.scope, Source::OtherSchedules).await?;",
+        replacement: "if !$ON { $0 }",
+    },
     // An operator's command applies to a dead letter that has recorded more steps since it was read.
     Defect {
         name: "StaleCommand",

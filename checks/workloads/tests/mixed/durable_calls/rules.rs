@@ -70,7 +70,8 @@ fn only_a_rejected_call_is_given_up(history: &History) -> Verdict {
         if let Some(fallback) = fallback
             && let Some(at) = history.first_stored(fallback.change.id, Table::Inbox)
         {
-            let is_deleted = history.is_deleted_at(call.target, at) || may_be_erased_at(history, call.target, at);
+            let is_deleted = history.is_deleted_at(call.target, at)
+                || may_be_erased_at(history, call.target, outgoing.sender.at, at);
             ensure!(is_rejected(history, call, at) || is_deleted, "the fallback of {outgoing:?} was sent");
         }
     }
@@ -251,7 +252,7 @@ impl<'a> Outgoing<'a> {
         // The deletion of the target sends a fallback to another grain.
         let last_target = fallback.as_ref().unwrap_or(call).target;
         history.is_deleted_at(last_target, removed_at)
-            || may_be_erased_at(history, last_target, removed_at)
+            || may_be_erased_at(history, last_target, self.sender.at, removed_at)
             || is_scheduled && (is_cancelled || history.is_deleted_at(self.sender.grain, removed_at))
             || is_commanded(history, Command::Discard, change)
     }
