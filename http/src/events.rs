@@ -79,6 +79,8 @@ async fn next_event(items: &mut Items, shutdown: Option<&mut Shutdown>) -> Event
             let fields = if failure.is_internal() {
                 // Its cause, such as a panic, usually lasts until the next deploy.
                 "retry: 10000\nevent: failure\n"
+            } else if failure.is_deletion {
+                "event: failure\nid: stored\n"
             } else if failure.is_transient() {
                 "event: failure\n"
             } else {

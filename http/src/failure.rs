@@ -5,7 +5,7 @@ use axum::http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, RETRY_AFTER, VAR
 use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use gristmill::generated::contract::refusal;
-use gristmill::generated::{FailedCall, Visibility, classify};
+use gristmill::generated::{FailedCall, Visibility, classify, is_deletion};
 use gristmill::{GrainError, RequestError};
 use gristmill_messages::logging;
 use serde::Serialize;
@@ -29,6 +29,9 @@ pub(crate) struct Failure {
     /// The header that says what to send instead of unsupported content.
     #[serde(skip)]
     supported: Option<Box<(HeaderName, HeaderValue)>>,
+    /// The grain of a stream was deleted.
+    #[serde(skip)]
+    pub(crate) is_deletion: bool,
 }
 
 /// The problem details of RFC 9457. The members of the default format are its extensions, so that a client which lists
@@ -47,7 +50,15 @@ impl Failure {
     pub(crate) fn new(status: StatusCode, code: &str, message: impl Into<String>) -> Self {
         let mut message = message.into();
         message.truncate(message.floor_char_boundary(MAX_MESSAGE_BYTES));
-        Self { status, code: code.to_owned(), message, may_have_committed: false, refusal: None, supported: None }
+        Self {
+            status,
+            code: code.to_owned(),
+            message,
+            may_have_committed: false,
+            refusal: None,
+            supported: None,
+            is_deletion: false,
+        }
     }
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
@@ -76,6 +87,9 @@ impl Failure {
             && let Some(refused) = Self::refused(rejection)
         {
             return refused;
+        }
+        if method.is_stream() && is_deletion(error) {
+            return Self { is_deletion: true, ..Self::unavailable() };
         }
         let is_change = method.is_change();
         let class = classify(error, FailedCall { is_change, may_run_again: !is_change, is_open_stream: false });

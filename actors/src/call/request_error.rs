@@ -134,6 +134,18 @@ impl From<NotRunning> for RequestError {
 }
 
 impl RequestError {
+    /// Why a deletion interrupts a stream. Other nodes recognise this text, so it must not change.
+    pub(crate) const DELETED: &str = "the grain of this stream was deleted";
+
+    /// Whether a stream was interrupted, or cannot be reopened yet, because its grain was deleted.
+    pub(crate) fn is_deletion(&self) -> bool {
+        match self {
+            Self::Rejected(error) => error.message == Self::DELETED,
+            Self::StreamInterrupted { detail } => detail.contains(Self::DELETED),
+            _ => false,
+        }
+    }
+
     /// Returns whether the grain may have handled the message. If not, retrying is safe.
     #[must_use]
     pub const fn may_have_run(&self) -> bool {

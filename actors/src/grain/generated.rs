@@ -41,6 +41,12 @@ pub const fn reopens_without_creating(stream: &EncodedStream) -> bool {
     stream.reopen_without_creating
 }
 
+/// Whether a stream has failed because its grain was deleted. A gateway then reopens it [`without_creating`].
+#[must_use]
+pub fn is_deletion(error: &RequestError) -> bool {
+    error.is_deletion()
+}
+
 /// Makes reads and streams fail instead of creating their grain.
 #[must_use]
 pub fn without_creating(grain: GrainRef) -> GrainRef {

@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Sleep, sleep_until};
 
 use crate::call::outcome::Outcome;
+use crate::call::request_error::RequestError;
 use crate::call::{Envelope, ErrorCode, GrainError, Origin, Reply, ReplyTo, Reserved, ReservedReply, Running};
 use crate::grain::GrainContext;
 use crate::node::Node;
@@ -47,8 +48,8 @@ pub(super) struct Inbox {
     first_pull: Option<oneshot::Sender<Option<MemberId>>>,
     is_renewed: bool,
     is_closed: bool,
-    /// The stream ends with [`not_found`], and is not opened again.
-    is_not_found: bool,
+    /// The stream ends with [`deleted`].
+    is_deleted: bool,
     /// The method has returned its stream.
     has_begun: bool,
     waker: Option<Waker>,
@@ -281,7 +282,7 @@ impl Serving {
 impl Drop for Serving {
     fn drop(&mut self) {
         if let Some(caller) = self.producer.take_caller() {
-            let error = if lock(&self.inbox).is_not_found { not_found() } else { gone() };
+            let error = if lock(&self.inbox).is_deleted { deleted() } else { gone() };
             caller.answer(Err(error));
         }
     }
@@ -328,17 +329,19 @@ impl GrainContext {
     /// Interrupts all streams. Call it before the grain or its tasks are dropped.
     pub(super) fn interrupt_streams(&self) {
         for inbox in self.stream_inboxes() {
+            let is_deleted = self.known_driver().is_some_and(|driver| driver.pipeline.has_deleted());
             let mut inbox = lock(&inbox);
+            inbox.is_deleted |= is_deleted;
             inbox.is_closed = true;
             inbox.wake();
         }
     }
 
-    /// Makes [`not_found`] the error with which the end of the activation answers the readers of its streams.
+    /// Makes [`deleted`] the error with which the end of the activation answers the readers of its streams.
     #[cfg(feature = "serde")]
-    pub(super) fn mark_streams_not_found(&self) {
+    pub(super) fn mark_streams_deleted(&self) {
         for inbox in self.stream_inboxes() {
-            lock(&inbox).is_not_found = true;
+            lock(&inbox).is_deleted = true;
         }
     }
 
@@ -381,9 +384,9 @@ impl GrainContext {
     }
 }
 
-/// The error of a reader that would have created its grain.
-pub(super) fn not_found() -> GrainError {
-    GrainError::new(ErrorCode::NotFound, "the grain was deleted or never stored, and this read must not create it")
+/// Tells a reader to reopen its stream without creating the grain.
+pub(super) fn deleted() -> GrainError {
+    GrainError::new(ErrorCode::Aborted, RequestError::DELETED)
 }
 
 fn gone() -> GrainError {

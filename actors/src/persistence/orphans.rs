@@ -13,13 +13,16 @@ use gristmill_core::transaction::keys::{self, Table};
 use gristmill_messages::logging;
 use gristmill_storage::{Commit, StorageError};
 use prost::Message as _;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::call::reserved::{STORED_TOPIC_KIND, SWEEPER_KIND};
 use crate::node::store::Store;
 use crate::node::{Node, Work};
 
 const PAGE: usize = 500;
+
+/// The pause after a page, as a multiple of its duration.
+const PAUSE_FACTOR: u32 = 3;
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(5);
 
@@ -28,16 +31,20 @@ pub(crate) async fn remove_orphans(node: Arc<Node>, storage: Store) {
     let mut changes = node.view.changes();
     let mut cursor = Table::Due.all().start;
     loop {
-        if is_schedule_clean(&node) || has_old_member(&node) {
+        if has_no_orphans(&node) || has_old_member(&node) {
             cursor = Table::Due.all().start;
             if changes.changed().await.is_err() {
                 return;
             }
             continue;
         }
+        let began = Instant::now();
         match clean_page(&node, &storage, cursor.clone()).await {
-            Ok(Some(next)) => cursor = next,
-            Ok(None) => node.checks.set_schedule_clean(true),
+            Ok(Some(next)) => {
+                cursor = next;
+                sleep((began.elapsed() * PAUSE_FACTOR).min(RETRY_BACKOFF)).await;
+            }
+            Ok(None) => node.checks.set_has_no_orphans(true),
             Err(StorageError::NoTurns) => return,
             Err(error) => {
                 // The sweeper warns of a backend that fails.
@@ -49,17 +56,17 @@ pub(crate) async fn remove_orphans(node: Arc<Node>, storage: Store) {
 }
 
 /// Whether this member knows that the schedule has no orphans. It forgets that once it sees a member that adds them.
-pub(crate) fn is_schedule_clean(node: &Node) -> bool {
+pub(crate) fn has_no_orphans(node: &Node) -> bool {
     if has_old_member(node) {
-        node.checks.set_schedule_clean(false);
+        node.checks.set_has_no_orphans(false);
     }
-    node.checks.is_schedule_clean()
+    node.checks.has_no_orphans()
 }
 
 /// Whether the members have recorded that the schedule has no orphans. A client does not poll their record.
 pub(super) async fn is_recorded_as_clean(node: &Node, storage: &Store) -> Result<bool, StorageError> {
     let owners = storage.load(&ownership::record()).await?.and_then(|record| Owners::decode(record.data).ok());
-    Ok(owners.is_some_and(|owners| owners.is_schedule_clean) && !has_old_member(node))
+    Ok(owners.is_some_and(|owners| owners.has_no_orphans) && !has_old_member(node))
 }
 
 /// Version 0.1.1 has durable calls, but no stored topics.

@@ -310,7 +310,7 @@ impl Ownership {
     fn own_record(&self, environment: Environment<'_>) -> Owners {
         let mut own = Owners::of(&self.config.cluster, environment.topology);
         own.has_witness = environment.has_witness;
-        own.is_schedule_clean = environment.is_schedule_clean;
+        own.has_no_orphans = environment.has_no_orphans;
         if own.members.len() == 1 {
             own.process.clone_from(&self.config.process);
         }

@@ -39,8 +39,8 @@ pub struct Environment<'a> {
     pub is_isolated: bool,
     /// The witness decides which members serve.
     pub has_witness: bool,
-    /// For [`Owners::is_schedule_clean`].
-    pub is_schedule_clean: bool,
+    /// For [`Owners::has_no_orphans`].
+    pub has_no_orphans: bool,
 }
 
 /// The result of [`Effect::Read`].

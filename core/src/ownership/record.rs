@@ -63,7 +63,7 @@ pub struct Owners {
     pub is_challenge_counted: bool,
     /// The schedule has no orphaned rows of version 0.1.1. Versions up to 0.1.4 drop this field.
     #[prost(bool, tag = "12")]
-    pub is_schedule_clean: bool,
+    pub has_no_orphans: bool,
 }
 
 /// A member in [`Owners`].
@@ -181,7 +181,7 @@ mod tests {
             precautionary_conflicts: 1,
             spared_generation: 7,
             is_challenge_counted: true,
-            is_schedule_clean: true,
+            has_no_orphans: true,
             ..released.clone()
         };
         let fields: [&[u8]; 13] = [

@@ -86,7 +86,7 @@ impl Fixture {
                 may_be_dead: self.may_be_dead,
                 is_isolated: false,
                 has_witness: self.has_witness,
-                is_schedule_clean: false,
+                has_no_orphans: false,
             };
             self.machine.handle(environment, input, &mut out);
             self.is_refused |= out.drain_events().any(|event| matches!(event, Event::Refused(_)));

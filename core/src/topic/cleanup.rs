@@ -54,6 +54,8 @@ pub struct Cleanup {
     last_name: Option<String>,
     /// The rows that remain to be searched.
     unsearched: Option<Range<Bytes>>,
+    /// The topics that stay because a grain still considers itself subscribed, with the key of the row that says so.
+    kept: BTreeMap<String, Bytes>,
 }
 
 /// What the driver does next. It may repeat a read that fails.
@@ -124,6 +126,18 @@ pub fn interval(retention: Duration, busy: Duration) -> Duration {
 }
 
 impl Cleanup {
+    /// Skips the topics that the previous cleanup has [kept](Self::into_kept). Pass those whose row still exists.
+    #[must_use]
+    pub fn keeping(kept: BTreeMap<String, Bytes>) -> Self {
+        Self { kept, ..Self::default() }
+    }
+
+    /// The topics that stay only because of a subscriber's row, with its key.
+    #[must_use]
+    pub fn into_kept(self) -> BTreeMap<String, Bytes> {
+        self.kept
+    }
+
     /// Returns the next request, or `None` at the end.
     pub fn handle(&mut self, response: Response) -> Option<Request> {
         match response {
@@ -150,7 +164,8 @@ impl Cleanup {
 
     fn note_unused(&mut self, topics: Vec<ListedTopic>) -> Option<Request> {
         self.last_name = topics.get(PAGE - 1).map(|topic| topic.name.clone());
-        self.unused.extend(topics.into_iter().filter_map(|topic| Some((topic.name, topic.unused?))));
+        let candidates = topics.into_iter().filter(|topic| !self.kept.contains_key(&topic.name));
+        self.unused.extend(candidates.filter_map(|topic| Some((topic.name, topic.unused?))));
         let is_complete = self.last_name.is_none() || self.unused.len() >= MAX_UNUSED;
         if is_complete && !self.unused.is_empty() { Some(Request::Wait) } else { self.list_more() }
     }
@@ -175,7 +190,9 @@ impl Cleanup {
         for (key, _) in rows {
             let Some((grain, topic)) = parse_key(&key) else { continue };
             if key == SubscriberKeys::new(&grain, &topic).subscribed {
-                self.unused.remove(&topic.identity);
+                if let Some((name, _)) = self.unused.remove_entry(&topic.identity) {
+                    self.kept.insert(name, key);
+                }
             } else {
                 positions.entry(topic.identity).or_default().push(key);
             }

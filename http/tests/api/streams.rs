@@ -198,5 +198,7 @@ async fn a_reconnection_does_not_undo_a_deletion() {
     }
 
     context.grain(("visited", "a")).delete().await.unwrap();
-    assert_eq!(send(&router, reconnection(), "").await.status(), 404);
+    let mut events = Events(send(&router, reconnection(), "").await.into_body().into_data_stream());
+    assert_eq!(events.next().await.unwrap(), "retry: 1000\nid: stored\n\n");
+    assert!(events.next().await.unwrap().starts_with("event: failure\nid: stored\n"));
 }

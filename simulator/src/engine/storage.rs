@@ -132,7 +132,7 @@ impl Simulation {
         let mut out = Outbox::new();
         let is_isolated = process.node.machine().is_isolated();
         let environment =
-            Environment { now, topology, may_be_dead, is_isolated, has_witness: false, is_schedule_clean: false };
+            Environment { now, topology, may_be_dead, is_isolated, has_witness: false, has_no_orphans: false };
         state.handle(environment, input, &mut out);
 
         for effect in out.drain_effects() {

@@ -19,7 +19,7 @@ pub(crate) struct Checks {
     may_activate: AtomicBool,
     standing: Mutex<Standing>,
     has_checked_indexes: AtomicBool,
-    is_schedule_clean: AtomicBool,
+    has_no_orphans: AtomicBool,
     storage_warnings: ArcSwap<Vec<String>>,
     unhosted_kinds: Mutex<BTreeMap<String, u64>>,
     other_settings: ArcSwap<OtherSettings>,
@@ -59,12 +59,12 @@ impl Checks {
     }
 
     /// Whether the schedule was last known to have no orphaned rows of version 0.1.1.
-    pub(crate) fn is_schedule_clean(&self) -> bool {
-        self.is_schedule_clean.load(Ordering::Acquire)
+    pub(crate) fn has_no_orphans(&self) -> bool {
+        self.has_no_orphans.load(Ordering::Acquire)
     }
 
-    pub(crate) fn set_schedule_clean(&self, is_clean: bool) {
-        self.is_schedule_clean.store(is_clean, Ordering::Release);
+    pub(crate) fn set_has_no_orphans(&self, is_clean: bool) {
+        self.has_no_orphans.store(is_clean, Ordering::Release);
     }
 
     /// The warnings of the last [`check_configuration`](crate::GrainStorage::check_configuration).

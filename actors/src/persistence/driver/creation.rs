@@ -21,7 +21,7 @@ enum Stage {
 
 impl Creation {
     /// Records a reader that must not create the grain.
-    pub(crate) fn object(&self) {
+    pub(crate) fn mark_unwanted(&self) {
         self.advance(Stage::Unwanted);
     }
 

@@ -23,7 +23,7 @@ use crate::call::trace::w3c;
 use crate::call::{Envelope, GrainError, KeyedCall, Origin, Reply, ReplyTo, Running};
 use crate::node::{AdmissionPermit, Work, index};
 use crate::persistence::index_status::scan_entries;
-use crate::persistence::orphans::{is_recorded_as_clean, is_schedule_clean};
+use crate::persistence::orphans::{has_no_orphans, is_recorded_as_clean};
 
 /// The information that the cell needs after a turn.
 #[derive(Debug, Clone, Copy, Default)]
@@ -172,7 +172,7 @@ impl Driver {
             return Ok(Vec::new());
         }
 
-        if !is_schedule_clean(self.node()) {
+        if !has_no_orphans(self.node()) {
             self.pipeline.record_failure(Box::pin(self.check_for_orphans()).await)?;
         }
         let entries = self.stored_index_entries().await?;

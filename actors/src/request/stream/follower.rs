@@ -34,12 +34,12 @@ impl Follower {
     pub(super) async fn run(mut self, first: Puller, reader: Reader) {
         let mut puller = first;
         loop {
-            if puller.reopen_without_creating {
-                self.grain.metadata.forbid_creation();
-            }
             let opened = Instant::now();
             puller.is_followed = true;
             let last = puller.pull_until_last(&reader).await;
+            if puller.reopen_without_creating || matches!(last.as_deref(), Some(Err(error)) if error.is_deletion()) {
+                self.grain.metadata.forbid_creation();
+            }
             self.backoff.interrupted(opened.elapsed());
             let (continues, ()) = tokio::join!(biased; pass_last(last, &reader), Box::pin(puller.close()));
             // It counts towards the limit of streams.
@@ -66,6 +66,7 @@ impl Follower {
             self.back_off().await;
             let node = self.grain.cluster.current_node();
             match node.departure.during(Activity::Streams, Puller::open(&self.grain, &*self.message)).await {
+                Some(Err(error)) if error.is_deletion() => {}
                 Some(Err(error)) if is_transient(&error) => {
                     let identity = &self.grain.identity;
                     let method = self.message.name();

@@ -107,9 +107,7 @@ impl Puller {
                 Ok(batch) if batch.end.is_some() => return Some(Ok(batch)),
                 Ok(batch) if batch.lengths.is_empty() => continue,
                 Ok(batch) => Box::new(Ok(batch)),
-                Err(RequestError::Rejected(error))
-                    if matches!(error.code, ErrorCode::ReplyTooLarge | ErrorCode::NotFound) =>
-                {
+                Err(RequestError::Rejected(error)) if error.code == ErrorCode::ReplyTooLarge => {
                     return Some(Err(RequestError::Rejected(error)));
                 }
                 Err(error) => return Some(Err(interrupted(error))),

@@ -20,7 +20,7 @@ use super::generation::ask_for_generation;
 use super::owners::{self, poll_interval, this_process};
 use crate::node::Node;
 use crate::node::store::ControlStore;
-use crate::persistence::orphans::is_schedule_clean;
+use crate::persistence::orphans::has_no_orphans;
 use crate::runtime::environment::random;
 
 /// The reason that a member must not use its storage backend.
@@ -123,8 +123,8 @@ impl OwnershipDriver {
         let node = &self.node;
         let now = Instant::now();
         let topology = Arc::clone(node.view.load().topology());
-        if matches!(&input, Input::Read(reading) if reading.owners.is_schedule_clean) {
-            node.checks.set_schedule_clean(true);
+        if matches!(&input, Input::Read(reading) if reading.owners.has_no_orphans) {
+            node.checks.set_has_no_orphans(true);
         }
         let environment = Environment {
             now: node.clock.at(now),
@@ -132,7 +132,7 @@ impl OwnershipDriver {
             may_be_dead: node.departure.fenced().is_some() || node.lease.may_be_evicted(now),
             is_isolated: node.isolated().is_some(),
             has_witness: node.witness.is_in_charge(),
-            is_schedule_clean: is_schedule_clean(node),
+            has_no_orphans: has_no_orphans(node),
         };
         let mut out = Outbox::new();
         self.machine.handle(environment, input, &mut out);

@@ -1,5 +1,6 @@
 //! Runs the [`Cleanup`] of unused topics periodically, on one member.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::{ready, try_join_all};
@@ -31,10 +32,12 @@ pub(super) async fn remove_unused_topics(cluster: ClusterContext, storage: Store
     let retention = cluster.original_node().config.idempotency_retention;
     let driver = CleanupDriver { cluster, storage, retention };
     let mut due = 0;
+    let mut cleanup = Cleanup::default();
     loop {
         sleep(POLL_INTERVAL).await;
         if driver.is_responsible() && due <= wall_clock() {
-            let Some(busy) = driver.run().await else { return };
+            cleanup = driver.successor_of(cleanup).await;
+            let Some(busy) = driver.run(&mut cleanup).await else { return };
             due = wall_time::after(wall_clock(), cleanup::interval(retention, busy));
         }
     }
@@ -51,12 +54,24 @@ impl CleanupDriver {
         self.cluster.owner((SWEEPER_KIND, "topics")).is_some_and(|owner| owner.id == self.cluster.id())
     }
 
+    /// One read for each topic that was kept saves a search of all collections.
+    async fn successor_of(&self, previous: Cleanup) -> Cleanup {
+        let mut kept = BTreeMap::new();
+        for (topic, key) in previous.into_kept() {
+            if self.storage.first_rows(keys::only(key.clone()), 1).await.is_ok_and(|rows| !rows.is_empty()) {
+                kept.insert(topic, key);
+            }
+        }
+        Cleanup::keeping(kept)
+    }
+
     /// Returns the time that the backend has taken, or `None` if it lacks an operation.
-    async fn run(&self) -> Option<Duration> {
-        let mut cleanup = Cleanup::default();
+    async fn run(&self, cleanup: &mut Cleanup) -> Option<Duration> {
         let mut next = Some(Request::List(None));
         let mut busy = Duration::ZERO;
-        while let Some(request) = &next {
+        while let Some(request) = &next
+            && self.is_responsible()
+        {
             let began = Instant::now();
             match self.execute(request).await {
                 Ok(response) => {

@@ -136,7 +136,7 @@ async fn due_rows(storage: &dyn GrainStorage) -> u64 {
 async fn await_record(storage: &dyn GrainStorage, is_clean: bool) {
     eventually("the members record the state of the schedule", async || {
         let record = storage.load(&ownership::record()).await.unwrap().unwrap();
-        Owners::decode(record.data).unwrap().is_schedule_clean == is_clean
+        Owners::decode(record.data).unwrap().has_no_orphans == is_clean
     })
     .await;
 }

@@ -152,3 +152,17 @@ fn only_a_subscriber_of_a_typed_topic_can_be_stale() {
     assert_eq!(counterpart_in("typed/news", "log"), None);
     assert_eq!(counterpart_in("untyped/news", "subscribers"), None);
 }
+
+#[test]
+fn kept_topic_causes_no_second_search() {
+    let mut database = Database::with_topics(1);
+    database.rows.insert(keys_of("c", "0").subscribed);
+    let mut first = Cleanup::default();
+    let mut next = Some(Request::List(None));
+    while let Some(request) = next {
+        next = first.handle(database.execute(request));
+    }
+    let mut second = Cleanup::keeping(first.into_kept());
+    assert_eq!(second.handle(database.execute(Request::List(None))), None);
+    assert!(second.into_kept().into_values().eq([keys_of("c", "0").subscribed]));
+}

@@ -169,7 +169,7 @@ impl Sweeper {
                 self.overdue_scanned(rows, until, limit, previous, out);
             }
             (Response::Scanned(rows), SweepStep::New { end, pages }) => {
-                self.seen = rows.get(NEW_PAGE - 1).map_or_else(|| end.clone(), |(key, _)| behind_grain(key));
+                self.seen = rows.get(NEW_PAGE - 1).map_or_else(|| end.clone(), |(key, _)| behind_due_rows(key));
                 self.wake_due(rows, out);
                 self.scan_new(end, pages + 1, out);
             }
@@ -256,7 +256,7 @@ impl Sweeper {
         self.overdue_page = page.clamp(PAGE, MAX_OVERDUE_PAGE);
 
         self.overdue = rows.get(limit - 1).map(|(key, _)| key.clone());
-        self.seen = self.seen.clone().max(self.overdue.as_deref().map_or_else(|| end.clone(), behind_grain));
+        self.seen = self.seen.clone().max(self.overdue.as_deref().map_or_else(|| end.clone(), behind_due_rows));
         self.wake_due(rows, out);
         self.scan_new(end, 0, out);
     }
@@ -279,10 +279,10 @@ impl Sweeper {
         if let Some(tracker) = self.tracker.as_ref().filter(|tracker| tracker.due_from > 0) {
             start = keys::due(&start, tracker.due_from.min(now));
         }
-        let previous = self.overdue.take().filter(|last| behind_grain(last) < end);
+        let previous = self.overdue.take().filter(|last| behind_due_rows(last) < end);
         let (ranges, limit) = match &previous {
             // The last row of the previous page shows whether the grains keep up.
-            Some(last) => (vec![keys::only(last.clone()), behind_grain(last)..end], self.overdue_page - 1),
+            Some(last) => (vec![keys::only(last.clone()), behind_due_rows(last)..end], self.overdue_page - 1),
             None => (vec![start..end], self.overdue_page),
         };
         self.step = SweepStep::Overdue { until: now, limit, previous };
@@ -357,7 +357,7 @@ impl Sweeper {
 }
 
 /// The first key after the `D` rows that have the time and the grain of this one. The grain lists the others itself.
-fn behind_grain(key: &[u8]) -> Bytes {
+fn behind_due_rows(key: &[u8]) -> Bytes {
     let prefix = key.get(..key.len().saturating_sub(16)).filter(|prefix| prefix.ends_with(&[0]));
     prefix.map_or_else(|| keys::after(key), keys::behind)
 }

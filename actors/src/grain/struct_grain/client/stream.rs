@@ -57,13 +57,13 @@ impl<T, E> StreamRequest<T, E> {
     /// as a refusal or a denial. It keeps trying, and logs warnings, while no member has the kind or the method, as in
     /// a rolling upgrade.
     ///
-    /// If the grain was stored, it is reopened [without creating](Self::without_creating) it, so a deletion lasts.
+    /// It does not recreate a deleted grain. If a hook would, it keeps trying until another call has created the grain.
     #[doc(alias("reconnect", "reopen", "resubscribe"))]
     pub fn follow(self) -> Self {
         Self { on_interruption: OnInterruption::Reopen, ..self }
     }
 
-    /// Like [`ReadRequest::without_creating`]. The error can also be the last item.
+    /// Like [`ReadRequest::without_creating`]. With [`follow`](Self::follow), a deletion ends the stream.
     pub fn without_creating(self) -> Self {
         Self { unsent: self.unsent.map(ReadRequest::without_creating), ..self }
     }

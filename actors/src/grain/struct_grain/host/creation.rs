@@ -4,7 +4,7 @@ use gristmill_core::placement::deactivation::{Cause, Start};
 use gristmill_core::stream::Pull;
 use gristmill_messages::Payload;
 
-use crate::call::Reply;
+use crate::call::{ErrorCode, GrainError, Reply};
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::persistence::OpenTurn;
 
@@ -18,6 +18,12 @@ impl Activation {
             opened.data = Payload::encode(&Pull { reopen_without_creating: true, ..pull });
         }
         opened
+    }
+
+    /// Whether the state is neither stored nor waiting for a flush.
+    pub(super) fn is_missing(&self) -> bool {
+        let awaits_flush = self.driver.flusher().is_some_and(|flusher| flusher.has_unsaved_state());
+        self.definition.format.is_some() && !awaits_flush && !self.driver.pipeline.has_record()
     }
 
     /// Whether the grain has no record, and no caller wants one. A memory grain does not load its record.
@@ -37,11 +43,15 @@ impl Activation {
             return false;
         }
         drop(self.driver.pipeline.turn(std::mem::take::<OpenTurn>));
-        self.context.mark_streams_not_found();
+        self.context.mark_streams_deleted();
         if let Some(handle) = self.context.cluster.activation_handle(self.context.activation) {
             handle.end(Cause::Deleted, Start::Deferred);
         }
         self.driver.close();
         true
     }
+}
+
+pub(super) fn not_found() -> GrainError {
+    GrainError::new(ErrorCode::NotFound, "the grain was deleted or never stored, and this read must not create it")
 }

@@ -187,7 +187,7 @@ impl StructHandle {
         }
         let creation = &self.activation.driver.readers.creation;
         if envelope.origin.metadata.must_not_create() {
-            creation.object();
+            creation.mark_unwanted();
         } else if !envelope.origin.metadata.is_own() {
             creation.allow();
         }

@@ -19,12 +19,13 @@ use gristmill_core::transaction::Snapshot;
 use gristmill_storage::StorageError;
 use tokio::time::Instant;
 
+use super::creation::not_found;
 use super::presence;
 use crate::call::outcome::Outcome;
 use crate::call::queued_read::{QueuedRead, Reads};
 use crate::call::trace::{Relation, Side};
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Refused, Running};
-use crate::grain::stream::{Outlet, not_found};
+use crate::grain::stream::{Outlet, deleted};
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::context::abandoned;
 use crate::grain::struct_grain::shared::definition::{Method, Shape, no_method};
@@ -93,7 +94,7 @@ impl Activation {
             self.context.cluster.original_node().telemetry.statistics.dropped_calls.add(envelope.origin.deadline);
             return None;
         }
-        if !may_begin {
+        if !may_begin || envelope.origin.metadata.requires_record() {
             return None;
         }
         if let Err(denial) = method.check_caller(|| envelope.origin.metadata.is_own()) {
@@ -225,6 +226,9 @@ impl Activation {
     ) -> Answer {
         let begun = self.context.begin_call(since);
         method.check_caller(|| envelope.origin.metadata.is_own())?;
+        if envelope.origin.metadata.requires_record() && self.is_missing() {
+            return Err(not_found());
+        }
 
         let mut running = self.enter(envelope);
         let mut code = pin!(AssertUnwindSafe(code).catch_unwind());
@@ -301,11 +305,14 @@ impl InFlight {
     }
 
     fn end(self, mut envelope: Envelope, ended: Result<Answer, Failure>) {
-        let is_not_found = envelope.origin.metadata.must_not_create() && self.0.driver.readers.creation.is_prevented();
+        let is_prevented = envelope.origin.metadata.must_not_create() && self.0.driver.readers.creation.is_prevented();
         // The caller's next read must find the capacity.
         drop(self);
         match ended {
-            _ if is_not_found => envelope.reply.take().answer(Err(not_found())),
+            _ if is_prevented => {
+                let error = if envelope.origin.metadata.requires_record() { not_found() } else { deleted() };
+                envelope.reply.take().answer(Err(error));
+            }
             Ok(answer) => envelope.reply.take().answer(answer),
             Err(failure) => envelope.reply.take().fail(failure),
         }

@@ -39,8 +39,14 @@ pub(super) async fn store(
 ) -> Result<bool, RequestError> {
     ClusterIdentity::new(TOPIC_KIND, topic).validate()?;
     let Some(list) = list_of(cluster, topic) else { return Ok(false) };
-    let request = Subscription { grain: grain.clone(), ..Subscription::default() }.encode_to_vec().into();
-    match list.request_encoded(change.method(), request).await {
+    let request: Bytes = Subscription { grain: grain.clone(), ..Subscription::default() }.encode_to_vec().into();
+    let method = change.method();
+    let mut result = list.request_encoded(method, request.clone()).await;
+    // The first commit of an activation fails if the cleanup has removed its record.
+    if matches!(&result, Err(RequestError::Rejected(error)) if error.code == ErrorCode::Aborted) {
+        result = list.request_encoded(method, request).await;
+    }
+    match result {
         Ok(_) => Ok(true),
         Err(RequestError::Rejected(error)) if error.code == ErrorCode::Unimplemented => Ok(false),
         Err(RequestError::Rejected(error)) if error.code.as_str() == FULL => Err(RequestError::Overloaded),

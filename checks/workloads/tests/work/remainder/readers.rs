@@ -1,6 +1,5 @@
 //! A reader that comes back does not create a deleted grain again.
 
-use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt as _};
 use gristmill::calls::ReplyStream;
 use gristmill::{CallError, ClusterContext, ErrorCode, Kind, RequestError, Turn, View};
@@ -96,8 +95,36 @@ async fn assert_ends(edits: ReplyStream<u32>, name: &str) {
     assert!(items.last().is_some_and(is_not_found), "{name}: {items:?}");
 }
 
+/// The follower stores nothing of its deleted grain, and continues once that is edited.
+async fn assert_waits(world: &World, page: &PageClient, mut edits: ReplyStream<u32>) {
+    let read = async {
+        while let Some(item) = edits.next().await {
+            item.unwrap();
+        }
+    };
+    timeout(5 * SECOND, read).await.unwrap_err();
+    assert_eq!(traces_of(world, "page"), [""; 0]);
+    for _ in 0..3 {
+        page.edit().await.unwrap();
+    }
+    await_item(&mut edits, 3).await;
+}
+
 #[test]
-fn follower_ends_instead_of_recreating_its_grain() {
+fn follower_from_before_the_first_write_recreates_nothing() {
+    run(async |world, context| {
+        let page = PageClient::new(context, "tick");
+        let mut edits = page.watch().follow().await.unwrap();
+        page.edit().await.unwrap();
+        await_item(&mut edits, 1).await;
+        sleep(SECOND / 10).await;
+        page.as_ref().delete().await.unwrap();
+        assert_waits(world, &page, edits).await;
+    });
+}
+
+#[test]
+fn follower_waits_instead_of_recreating_its_grain() {
     run(async |world, context| {
         for name in WRITERS {
             let (page, mut edits) = follow(context, name).await;
@@ -105,10 +132,12 @@ fn follower_ends_instead_of_recreating_its_grain() {
             sleep(2 * SECOND).await;
             page.edit().await.unwrap();
             await_item(&mut edits, 2).await;
-            let second = page.watch().follow().await.unwrap();
+            let second = page.watch().without_creating().follow().await.unwrap();
 
             page.as_ref().delete().await.unwrap();
-            join_all([edits, second].map(|edits| assert_ends(edits, name))).await;
+            assert_ends(second, name).await;
+            assert_waits(world, &page, edits).await;
+            page.as_ref().delete().await.unwrap();
         }
         world.settle().await;
         assert_eq!(traces_of(world, "page"), [""; 0]);
@@ -137,8 +166,8 @@ fn deletion_lasts_if_all_members_crash_after_it() {
         let (page, edits) = follow(context, "series").await;
         page.as_ref().delete().await.unwrap();
         world.inject(Fault::new(Action::CrashAll, 0, SECOND));
-        assert_ends(edits, "series").await;
-        assert_eq!(traces_of(world, "page"), [""; 0]);
+        sleep(MINUTE).await;
+        assert_waits(world, &page, edits).await;
     });
 }
 
@@ -153,8 +182,11 @@ fn only_a_plain_read_creates_a_grain() {
         }
         assert_eq!(traces_of(world, "page"), [""; 0]);
 
+        let quiet = PageClient::new(context, "quiet");
+        assert!(is_not_found(&quiet.writes().without_creating().await));
+        quiet.edit().await.unwrap();
         // The option is not inherited.
-        assert_eq!(PageClient::new(context, "quiet").writes_of("state".into()).without_creating().await, Ok(1));
+        assert_eq!(quiet.writes_of("state".into()).without_creating().await, Ok(1));
         assert_eq!(page.writes().without_creating().await, Ok(1));
     });
 }

@@ -1,7 +1,8 @@
 //! A topic that is used again, during or after its removal, delivers each message once and in order.
 
 use futures_util::future::join_all;
-use gristmill::{ClusterContext, Kind};
+use gristmill::{ClusterContext, ClusterIdentity, Kind};
+use gristmill_core::transaction::STORED_TOPIC_KIND;
 use gristmill_testkit::World;
 use gristmill_testkit::internal::{Internals as _, run_once, seeds_or};
 use tokio::time::sleep;
@@ -66,4 +67,20 @@ fn former_subscriber_misses_nothing_when_it_returns() {
             eventually(world, MINUTE, "a quiet topic stays", async || other.events().await.unwrap() == [1]).await;
         });
     }
+}
+
+#[test]
+fn grain_subscribes_to_an_active_topic_after_its_removal() {
+    run_once(World::builder(), 1, async |world| {
+        let context = world.start(1, [Kind::of::<Order>()]).await;
+        let grain = ClusterIdentity::new("order", "alice");
+        context.subscribe_grain("news", grain.clone()).await.unwrap();
+        context.unsubscribe_grain("news", grain.clone()).await.unwrap();
+
+        let topic = ClusterIdentity::new(STORED_TOPIC_KIND, "untyped/news");
+        let database = world.database().unwrap();
+        let version = database.load(&topic).await.unwrap().unwrap().version;
+        database.replace(&topic, Some(version), None).await.unwrap();
+        context.subscribe_grain("news", grain).await.unwrap();
+    });
 }
