@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use gristmill::durable::{Job, Recurrence};
+use gristmill::durable::{DurableCallStatus, Job, Recurrence};
 use gristmill::monitoring::{Erasure, ErasureError};
 use gristmill::pubsub::Topic;
 use gristmill::query::Index;
@@ -348,14 +348,17 @@ fn new_node_takes_no_kind_for_removed() {
         world.await_recovery().await;
 
         let traces = traces_of(world, "acme2").len();
-        erasure(&context).run().await.unwrap();
+        world.spawn_on(0, async |member| erasure(&member).run().await).await.unwrap().unwrap();
         assert_eq!(traces_of(world, "acme2").len(), traces, "the other tenant keeps its index entry");
 
         world.jump(DAY + MINUTE);
-        let admin = AdminApi::new(world);
-        let discard = "calls/discard?status=waiting&kind=doc";
-        assert_ne!(admin.post(discard).await.body["count"], 1);
+        let discard = async |member: ClusterContext| {
+            let page = member.durable_calls(DurableCallStatus::Waiting).page(10).await.unwrap();
+            page.calls[0].remove().await.is_ok()
+        };
+        sleep(3 * SECOND).await;
+        assert!(!world.spawn_on(0, discard).await.unwrap());
         sleep(MINUTE).await;
-        assert_eq!(admin.post(discard).await.body["count"], 1);
+        assert!(world.spawn_on(0, discard).await.unwrap());
     });
 }
