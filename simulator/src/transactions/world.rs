@@ -126,7 +126,7 @@ enum Duty {
 }
 
 enum SweepMachine {
-    Sweeper(Sweeper),
+    Sweeper(Box<Sweeper>),
     Upkeep(Box<Upkeep>),
 }
 
@@ -543,7 +543,7 @@ impl World {
         if self.sweeps[number].machine.is_none() {
             let machine = match duty {
                 Duty::Upkeep(job) => SweepMachine::Upkeep(Box::new(Upkeep::new(job, slot, self.random.random()))),
-                Duty::Sweeper(rows) => SweepMachine::Sweeper(Sweeper::new(rows, slot)),
+                Duty::Sweeper(rows) => SweepMachine::Sweeper(Box::new(Sweeper::new(rows, slot))),
             };
             self.sweeps[number].machine = Some(machine);
             self.sweeps[number].process = self.random.random_range(0..self.processes.len());

@@ -78,7 +78,7 @@ struct RunningMachine {
 }
 
 enum Machine {
-    Sweeper(Sweep, Sweeper),
+    Sweeper(Sweep, Box<Sweeper>),
     Calls(Box<Upkeep>),
     Answers(Box<Upkeep>),
 }
@@ -183,7 +183,7 @@ impl Machine {
     fn all(cluster: &ClusterContext, slot: u8) -> Vec<Self> {
         let upkeep = |job| Box::new(Upkeep::new(job, slot, random()));
         let retention = cluster.original_node().config.idempotency_retention;
-        let mut all = Vec::from(Sweep::ALL.map(|sweep| Self::Sweeper(sweep, Sweeper::new(sweep, slot))));
+        let mut all = Vec::from(Sweep::ALL.map(|sweep| Self::Sweeper(sweep, Box::new(Sweeper::new(sweep, slot)))));
         all.extend(Job::CALLS.map(|job| Self::Calls(upkeep(job))));
         all.push(Self::Answers(upkeep(Job::Answers { retention })));
         all
