@@ -128,7 +128,7 @@ struct Contents {
     /// The call is a hook, a tick or a presence call. This is neither sent nor inherited.
     is_implicit: bool,
     /// This is not inherited.
-    if_missing: IfMissing,
+    must_not_create: bool,
     /// This is not inherited.
     calling_job: Option<CallingJob>,
     /// Set for a part of an atomic call, with the first call that it has tried. This is neither sent nor inherited.
@@ -156,18 +156,6 @@ pub(crate) struct WithMetadata {
     /// Version 0.1.4 ignores it.
     #[prost(bool, tag = "6")]
     must_not_create: bool,
-    /// Version 0.1.4 ignores it.
-    #[prost(bool, tag = "7")]
-    requires_record: bool,
-}
-
-/// What a read does if its grain is not stored.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum IfMissing {
-    #[default]
-    MayCreate,
-    MustNotCreate,
-    Fail,
 }
 
 /// The parts of a [wrapped](Values::wrap) call.
@@ -198,29 +186,18 @@ impl Values {
 
     #[inline]
     pub(crate) fn must_not_create(&self) -> bool {
-        self.0.as_ref().is_some_and(|values| values.if_missing != IfMissing::MayCreate)
+        self.0.as_ref().is_some_and(|values| values.must_not_create)
     }
 
     pub(crate) fn forbid_creation(&mut self) {
-        let contents = Arc::make_mut(self.0.get_or_insert_default());
-        contents.if_missing = contents.if_missing.max(IfMissing::MustNotCreate);
-    }
-
-    #[inline]
-    pub(crate) fn requires_record(&self) -> bool {
-        self.0.as_ref().is_some_and(|values| values.if_missing == IfMissing::Fail)
-    }
-
-    #[cfg(feature = "serde")]
-    pub(crate) fn require_record(&mut self) {
-        Arc::make_mut(self.0.get_or_insert_default()).if_missing = IfMissing::Fail;
+        Arc::make_mut(self.0.get_or_insert_default()).must_not_create = true;
     }
 
     /// Whether a call needs to be [wrapped](Self::wrap) for another member.
     pub(crate) fn needs_wrapping(&self) -> bool {
         self.0
             .as_ref()
-            .is_some_and(|it| !it.entries.is_empty() || self.must_not_create() || it.is_own || it.calling_job.is_some())
+            .is_some_and(|it| !it.entries.is_empty() || it.must_not_create || it.is_own || it.calling_job.is_some())
     }
 
     pub(crate) fn is_self_sent(&self) -> bool {
@@ -330,9 +307,9 @@ impl Values {
         let mut entries = cause.entries();
         entries.retain(|entry, _| Notation::subject(entry).is_none_or(|name| !own.entries.contains_key(name)));
         entries.extend(self.entries());
-        let Contents { is_own, if_missing, .. } = **own;
+        let Contents { is_own, must_not_create, .. } = **own;
         let calling_job = own.calling_job.clone();
-        Self(Some(Arc::new(Contents { entries, is_own, if_missing, calling_job, ..Contents::default() })))
+        Self(Some(Arc::new(Contents { entries, is_own, must_not_create, calling_job, ..Contents::default() })))
     }
 
     pub(crate) fn size(&self) -> usize {
@@ -354,7 +331,6 @@ impl Values {
             is_own: self.is_own(),
             calling_job,
             must_not_create: self.must_not_create(),
-            requires_record: self.requires_record(),
         }
     }
 
@@ -366,13 +342,8 @@ impl Values {
 
 impl WithMetadata {
     pub(crate) fn unwrapped(self) -> UnwrappedCall {
-        let Self { entries, method, message, is_own, calling_job, must_not_create, requires_record } = self;
-        let if_missing = match (must_not_create, requires_record) {
-            (_, true) => IfMissing::Fail,
-            (true, false) => IfMissing::MustNotCreate,
-            (false, false) => IfMissing::MayCreate,
-        };
-        let contents = Contents { entries, is_own, if_missing, calling_job, ..Contents::default() };
+        let Self { entries, method, message, is_own, calling_job, must_not_create } = self;
+        let contents = Contents { entries, is_own, must_not_create, calling_job, ..Contents::default() };
         let metadata = Values(Some(Arc::new(contents)));
         UnwrappedCall { metadata, method, message }
     }

@@ -121,6 +121,7 @@ impl Kind {
             max_concurrent_jobs: None,
             max_concurrent_durable_calls: None,
             holds_diverged_jobs: false,
+            creates_on_read: true,
             idle_ignores_ractor_messages: None,
             has_warned_of_ractor_messages: Arc::default(),
             hosted: false,
@@ -314,6 +315,18 @@ impl Kind {
     #[must_use]
     pub fn hold_diverged_jobs(mut self, holds: bool) -> Self {
         Arc::make_mut(&mut self.settings).holds_diverged_jobs = holds;
+        self
+    }
+
+    /// Sets whether a read or a stream starts a grain that is not stored, with its default state. That is the default,
+    /// so a hook that writes then creates the grain, even a deleted one.
+    ///
+    /// With `false`, they fail with [`NotFound`](crate::ErrorCode::NotFound) and store nothing, also through a gateway.
+    /// This applies to struct grains with a stored state, but not to the reads in an atomic call.
+    #[doc(alias("must_exist", "404"))]
+    #[must_use]
+    pub fn create_on_read(mut self, creates: bool) -> Self {
+        Arc::make_mut(&mut self.settings).creates_on_read = creates;
         self
     }
 

@@ -42,6 +42,7 @@ pub(crate) struct KindSettings {
     pub(crate) max_concurrent_jobs: Option<NonZeroUsize>,
     pub(crate) max_concurrent_durable_calls: Option<NonZeroUsize>,
     pub(crate) holds_diverged_jobs: bool,
+    pub(crate) creates_on_read: bool,
     /// Activations are hosted ractor actors.
     pub(crate) hosted: bool,
     /// Each host has its own activations.

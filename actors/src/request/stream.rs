@@ -51,13 +51,6 @@ impl GrainRef {
         self.open_stream(&Encoded(SmolStr::new(name), Payload::from(data))).await
     }
 
-    /// Makes reads and streams fail if their grain is not stored.
-    #[cfg(feature = "serde")]
-    pub(crate) fn requiring_record(mut self) -> Self {
-        self.metadata.require_record();
-        self
-    }
-
     /// Makes reads and streams fail instead of creating their grain.
     pub(crate) fn without_creating(mut self) -> Self {
         self.metadata.forbid_creation();

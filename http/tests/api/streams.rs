@@ -202,3 +202,12 @@ async fn a_reconnection_does_not_undo_a_deletion() {
     assert_eq!(events.next().await.unwrap(), "retry: 1000\nid: stored\n\n");
     assert!(events.next().await.unwrap().starts_with("event: failure\nid: stored\n"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn without_create_on_read_a_missing_grain_is_a_404() {
+    let cluster = TestCluster::builder().kind(Kind::of::<Visited>().create_on_read(false)).start().await;
+    let context = cluster.member(0).context();
+    let router = Api::new().grain::<Visited>(["watch"]).unwrap().router(context);
+    assert_eq!(send(&router, get("/visited/a/watch"), "").await.status(), 404);
+    assert_eq!(context.find_all::<VisitedClient>().count().await, Ok(0));
+}

@@ -108,6 +108,9 @@ fn warn_of_ignored_kind_settings(kind: &Kind) {
         warn("max_concurrent_jobs", settings.max_concurrent_jobs.is_some(), "has no job");
         warn("hold_diverged_jobs", settings.holds_diverged_jobs, "has no job");
     }
+    if !kind.needs_storage {
+        warn("create_on_read", !settings.creates_on_read, "is not a struct grain with a stored state");
+    }
     if !kind.has_write_behind {
         let is_set = settings.write_behind_delay != DEFAULT_WRITE_BEHIND_DELAY;
         warn("write_behind_delay", is_set, "has no method with #[call(write_behind)]");

@@ -279,6 +279,7 @@ fn settings() -> KindSettings {
         max_concurrent_jobs: None,
         max_concurrent_durable_calls: None,
         holds_diverged_jobs: false,
+        creates_on_read: true,
         idle_ignores_ractor_messages: None,
         has_warned_of_ractor_messages: Arc::default(),
         hosted: false,

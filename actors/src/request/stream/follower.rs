@@ -1,8 +1,11 @@
 //! Opens a stream again after each transient failure. This happens in the task that pulls, so it does not depend on the
 //! reader being polled.
 
+use std::mem::replace;
+
 use gristmill_core::departure::Activity;
 use gristmill_core::stream::FollowerBackoff;
+use gristmill_messages::logging;
 use tokio::time::{Instant, timeout};
 
 use super::puller::{Pulled, Puller, Reader, interrupted, result_of};
@@ -62,11 +65,17 @@ impl Follower {
 
     /// Each attempt is a call, with its own deadline and retries.
     async fn reopen(&mut self) -> Result<Puller, RequestError> {
+        let mut is_deletion_logged = false;
         loop {
             self.back_off().await;
             let node = self.grain.cluster.current_node();
             match node.departure.during(Activity::Streams, Puller::open(&self.grain, &*self.message)).await {
-                Some(Err(error)) if error.is_deletion() => {}
+                Some(Err(error)) if error.is_deletion() => {
+                    if !replace(&mut is_deletion_logged, true) {
+                        let identity = &self.grain.identity;
+                        logging::info!(%identity, "a followed grain was deleted; its stream waits until it is created");
+                    }
+                }
                 Some(Err(error)) if is_transient(&error) => {
                     let identity = &self.grain.identity;
                     let method = self.message.name();

@@ -168,6 +168,7 @@ fn setting_that_is_ignored_or_harmful_is_named() {
         ("step_timeout", hosting(kind("a").step_timeout(SECOND))),
         ("max_concurrent_jobs", hosting(kind("a").max_concurrent_jobs(NonZeroUsize::MIN))),
         ("hold_diverged_jobs", hosting(kind("a").hold_diverged_jobs(true))),
+        ("create_on_read", hosting(kind("a").create_on_read(false))),
         ("write_behind_delay", hosting(kind("a").write_behind_delay(SECOND))),
         ("step_timeout is zero", stored().kind(Kind::of::<Busy>().step_timeout(Duration::ZERO))),
         ("turn_timeout", hosting(kind("a").turn_timeout(Duration::ZERO))),

@@ -179,14 +179,6 @@ impl<T, E> ReadRequest<T, E> {
         Self(self.0.with(key, value))
     }
 
-    /// Makes this read fail with [`NotFound`](crate::ErrorCode::NotFound) if the grain is not stored, such as a deleted
-    /// one. Hooks and ticks that run only because of such reads store nothing.
-    ///
-    /// It has no effect on a memory grain, in an atomic call, or on a member of version 0.1.4 or earlier.
-    pub fn without_creating(self) -> Self {
-        Self(self.0.with_options(GrainRef::requiring_record))
-    }
-
     pub(super) const fn untyped(&self) -> &UntypedRequest {
         &self.0.untyped
     }

@@ -63,11 +63,6 @@ impl<T, E> StreamRequest<T, E> {
         Self { on_interruption: OnInterruption::Reopen, ..self }
     }
 
-    /// Like [`ReadRequest::without_creating`]. With [`follow`](Self::follow), a deletion ends the stream.
-    pub fn without_creating(self) -> Self {
-        Self { unsent: self.unsent.map(ReadRequest::without_creating), ..self }
-    }
-
     /// Sets the timeout for opening the stream, including retries. The stream itself has none.
     #[doc(alias = "timeout")]
     pub fn deadline(self, timeout: Duration) -> Self {

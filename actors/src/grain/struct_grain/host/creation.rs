@@ -4,7 +4,8 @@ use gristmill_core::placement::deactivation::{Cause, Start};
 use gristmill_core::stream::Pull;
 use gristmill_messages::Payload;
 
-use crate::call::{ErrorCode, GrainError, Reply};
+use crate::call::{Envelope, ErrorCode, GrainError, Reply};
+use crate::grain::stream::deleted;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::persistence::OpenTurn;
 
@@ -20,10 +21,32 @@ impl Activation {
         opened
     }
 
-    /// Whether the state is neither stored nor waiting for a flush.
-    pub(super) fn is_missing(&self) -> bool {
-        let awaits_flush = self.driver.flusher().is_some_and(|flusher| flusher.has_unsaved_state());
-        self.definition.format.is_some() && !awaits_flush && !self.driver.pipeline.has_record()
+    /// Whether the hooks, ticks and presence calls that this read causes may create the grain.
+    #[inline]
+    pub(super) fn may_create(&self, read: &Envelope) -> bool {
+        !self.needs_record(read) && !read.origin.metadata.must_not_create()
+    }
+
+    /// Whether this read fails with [`not_found`].
+    #[inline]
+    pub(super) fn is_missing_for(&self, read: &Envelope) -> bool {
+        let awaits_flush = || self.driver.flusher().is_some_and(|flusher| flusher.has_unsaved_state());
+        self.needs_record(read) && !awaits_flush() && !self.driver.pipeline.has_record()
+    }
+
+    /// The answer to a read after [`prevent_creation`](Self::prevent_creation), unless a retry would create the grain.
+    #[inline]
+    pub(super) fn error_of_prevented_creation(&self, read: &Envelope) -> Option<GrainError> {
+        if self.may_create(read) || !self.driver.readers.creation.is_prevented() {
+            return None;
+        }
+        Some(if self.needs_record(read) { not_found() } else { deleted() })
+    }
+
+    /// A grain may read itself before its first commit.
+    #[inline]
+    fn needs_record(&self, read: &Envelope) -> bool {
+        !self.creates_on_read && self.definition.format.is_some() && !read.origin.metadata.is_own()
     }
 
     /// Whether the grain has no record, and no caller wants one. A memory grain does not load its record.
@@ -53,5 +76,5 @@ impl Activation {
 }
 
 pub(super) fn not_found() -> GrainError {
-    GrainError::new(ErrorCode::NotFound, "the grain was deleted or never stored, and this read must not create it")
+    GrainError::new(ErrorCode::NotFound, "the grain was deleted, or has not been created yet")
 }

@@ -66,7 +66,8 @@ impl StructHandle {
         services: Arc<AnyServices>,
     ) -> Arc<Self> {
         let driver = Arc::clone(create_driver(definition, &context));
-        let activation = Arc::new(Activation::new(definition, context.for_turn(), driver, services));
+        let activation =
+            Arc::new(Activation::new(definition, context.for_turn(), driver, services, settings.creates_on_read));
         let jobs = definition.has_jobs().then(|| JobHost::new(Arc::clone(&activation), Arc::clone(&settings)));
         if let Some(jobs) = &jobs {
             activation.driver.readers.set_job_hooks(jobs);
@@ -186,22 +187,23 @@ impl StructHandle {
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         }
         let creation = &self.activation.driver.readers.creation;
-        if envelope.origin.metadata.must_not_create() {
+        let may_create = self.activation.may_create(&envelope);
+        if !may_create {
             creation.mark_unwanted();
         } else if !envelope.origin.metadata.is_own() {
             creation.allow();
         }
         if !self.activation.view.initialized() {
             if self.activation.definition.has_hooks() {
-                self.request_start(&envelope);
+                self.request_start(may_create);
             }
             self.cell.begin();
         }
         self.activation.start_read(envelope, method, limit)
     }
 
-    fn request_start(&self, read: &Envelope) {
-        if !read.origin.metadata.must_not_create() {
+    fn request_start(&self, may_create: bool) {
+        if may_create {
             self.activation.driver.request_start();
             return;
         }

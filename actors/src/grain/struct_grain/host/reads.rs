@@ -25,7 +25,7 @@ use crate::call::outcome::Outcome;
 use crate::call::queued_read::{QueuedRead, Reads};
 use crate::call::trace::{Relation, Side};
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Refused, Running};
-use crate::grain::stream::{Outlet, deleted};
+use crate::grain::stream::Outlet;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::context::abandoned;
 use crate::grain::struct_grain::shared::definition::{Method, Shape, no_method};
@@ -94,7 +94,7 @@ impl Activation {
             self.context.cluster.original_node().telemetry.statistics.dropped_calls.add(envelope.origin.deadline);
             return None;
         }
-        if !may_begin || envelope.origin.metadata.requires_record() {
+        if !may_begin || self.is_missing_for(envelope) {
             return None;
         }
         if let Err(denial) = method.check_caller(|| envelope.origin.metadata.is_own()) {
@@ -226,7 +226,7 @@ impl Activation {
     ) -> Answer {
         let begun = self.context.begin_call(since);
         method.check_caller(|| envelope.origin.metadata.is_own())?;
-        if envelope.origin.metadata.requires_record() && self.is_missing() {
+        if self.is_missing_for(envelope) {
             return Err(not_found());
         }
 
@@ -305,16 +305,13 @@ impl InFlight {
     }
 
     fn end(self, mut envelope: Envelope, ended: Result<Answer, Failure>) {
-        let is_prevented = envelope.origin.metadata.must_not_create() && self.0.driver.readers.creation.is_prevented();
+        let prevented = self.0.error_of_prevented_creation(&envelope);
         // The caller's next read must find the capacity.
         drop(self);
-        match ended {
-            _ if is_prevented => {
-                let error = if envelope.origin.metadata.requires_record() { not_found() } else { deleted() };
-                envelope.reply.take().answer(Err(error));
-            }
-            Ok(answer) => envelope.reply.take().answer(answer),
-            Err(failure) => envelope.reply.take().fail(failure),
+        match (prevented, ended) {
+            (Some(error), _) => envelope.reply.take().answer(Err(error)),
+            (None, Ok(answer)) => envelope.reply.take().answer(answer),
+            (None, Err(failure)) => envelope.reply.take().fail(failure),
         }
     }
 }

@@ -25,6 +25,8 @@ pub(crate) struct Activation {
     /// The revision of the latest unsaved change whose flush must wake the jobs, or 0.
     pub(crate) waking_revision: AtomicU64,
     pub(crate) move_check: MoveCheck,
+    /// See [`Kind::create_on_read`](crate::Kind::create_on_read).
+    pub(crate) creates_on_read: bool,
 }
 
 /// What is known about whether the state of a movable grain could move.
@@ -44,6 +46,7 @@ impl Activation {
         context: GrainContext,
         driver: Arc<Driver>,
         services: Arc<AnyServices>,
+        creates_on_read: bool,
     ) -> Self {
         Self {
             definition,
@@ -55,6 +58,7 @@ impl Activation {
             reads_in_flight: AtomicUsize::new(0),
             waking_revision: AtomicU64::new(0),
             move_check: MoveCheck::default(),
+            creates_on_read,
         }
     }
 

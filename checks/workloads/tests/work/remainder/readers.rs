@@ -56,10 +56,6 @@ impl Page {
         self.writes
     }
 
-    async fn writes_of(&self, view: &View<Self>, name: String) -> Result<u32, CallError> {
-        PageClient::new(view, name).writes().await
-    }
-
     fn watch(&self, view: &View<Self>) -> impl Stream<Item = u32> {
         if view.name() == "presence" {
             view.track_presence(view.me().write(), view.me().write());
@@ -69,8 +65,12 @@ impl Page {
 }
 
 fn run(test: impl AsyncFn(&World, &ClusterContext) + Sync) {
+    run_with(&Kind::of::<Page>(), test);
+}
+
+fn run_with(kind: &Kind, test: impl AsyncFn(&World, &ClusterContext) + Sync) {
     for seed in seeds_or(1) {
-        run_once(World::builder(), seed, async |world| test(world, &world.start(2, [Kind::of::<Page>()]).await).await);
+        run_once(World::builder(), seed, async |world| test(world, &world.start(2, [kind.clone()]).await).await);
     }
 }
 
@@ -132,10 +132,8 @@ fn follower_waits_instead_of_recreating_its_grain() {
             sleep(2 * SECOND).await;
             page.edit().await.unwrap();
             await_item(&mut edits, 2).await;
-            let second = page.watch().without_creating().follow().await.unwrap();
 
             page.as_ref().delete().await.unwrap();
-            assert_ends(second, name).await;
             assert_waits(world, &page, edits).await;
             page.as_ref().delete().await.unwrap();
         }
@@ -172,35 +170,45 @@ fn deletion_lasts_if_all_members_crash_after_it() {
 }
 
 #[test]
-fn only_a_plain_read_creates_a_grain() {
+fn first_read_creates_a_grain_and_an_inspection_does_not() {
     run(async |world, context| {
-        let page = PageClient::new(context, "state");
-        assert!(is_not_found(&page.writes().without_creating().await));
-        assert!(is_not_found(&page.watch().without_creating().await.map(|_| 0)));
         for path in ["grains/page/state", "grains/page/state/data"] {
             AdminApi::new(world).get(path).await;
         }
         assert_eq!(traces_of(world, "page"), [""; 0]);
+        assert_eq!(PageClient::new(context, "state").writes().await, Ok(1));
+    });
+}
 
-        let quiet = PageClient::new(context, "quiet");
-        assert!(is_not_found(&quiet.writes().without_creating().await));
-        quiet.edit().await.unwrap();
-        // The option is not inherited.
-        assert_eq!(quiet.writes_of("state".into()).without_creating().await, Ok(1));
-        assert_eq!(page.writes().without_creating().await, Ok(1));
+#[test]
+fn without_create_on_read_no_reader_creates_a_grain() {
+    run_with(&Kind::of::<Page>().create_on_read(false), async |world, context| {
+        for name in WRITERS.into_iter().chain(["quiet"]) {
+            let (page, edits) = follow(context, name).await;
+            page.writes().await.unwrap();
+            page.as_ref().delete().await.unwrap();
+            assert_ends(edits, name).await;
+            assert!(is_not_found(&page.writes().await), "{name}");
+            assert!(is_not_found(&page.watch().await.map(|_| 0)), "{name}");
+
+            sleep(5 * SECOND).await;
+            page.as_ref().deactivate().await.unwrap();
+            assert_eq!(traces_of(world, "page"), [""; 0], "{name}");
+        }
+        assert_eq!(AdminApi::new(world).get("cluster").await["problems"].to_string(), "[]");
     });
 }
 
 #[test]
 fn change_that_races_with_such_a_read_follows_the_hook() {
-    run(async |world, context| {
+    run_with(&Kind::of::<Page>().create_on_read(false), async |world, context| {
         let page = PageClient::new(context, "state");
         for delay in 0..20 {
             let edit = async {
                 sleep(SECOND / 1000 * (delay / 2)).await;
                 if delay % 2 == 0 { page.edit().await } else { page.edit().one_way().await }
             };
-            let (read, edited) = tokio::join!(page.writes().without_creating(), edit);
+            let (read, edited) = tokio::join!(page.writes(), edit);
             assert!(edited.is_ok() && (read == Ok(1) || is_not_found(&read)), "{read:?}, {edited:?}");
             eventually(world, MINUTE, "it is stored", async || !traces_of(world, r#"edits\":1"#).is_empty()).await;
             assert_eq!(page.writes().await, Ok(1));
