@@ -32,6 +32,8 @@ enum Version {
 enum Shape {
     Loop,
     Branches,
+    /// In a replay, one branch overtakes another that waits for Tokio's timer.
+    Overtakes,
     Refuses,
     /// Its first version never records the call.
     Calls,
@@ -92,6 +94,7 @@ impl Invoice {
                 () = job.sleep("limit", DAY) => {}
                 _ = async { tokio::join!(attempt.rounds("a", 1), attempt.rounds("b", 2)) } => {}
             },
+            Shape::Overtakes => attempt.overtake().await,
             Shape::Refuses => attempt.refuse().await?,
             Shape::Calls => attempt.call().await,
             Shape::Crashes => attempt.crash().await,
@@ -145,6 +148,20 @@ impl Attempt<'_> {
             Ok(())
         };
         self.job.step(name, |_| work).await;
+    }
+
+    async fn overtake(&self) {
+        let delayed = async {
+            sleep(SECOND / 100).await;
+            self.warn("a", 0).await;
+            self.effect("b", 0).await;
+        };
+        let overtaking = async {
+            self.job.sleep("pause", SECOND / 2).await;
+            self.job.until("end", DAY, |invoice: &Invoice| (invoice.round >= ROUNDS).then_some(())).await;
+        };
+        tokio::join!(delayed, overtaking);
+        self.warn("c", 0).await;
     }
 
     async fn refuse(&self) -> Result<(), NotPaid> {
@@ -250,6 +267,16 @@ fn each_pass_of_a_loop_has_its_own_answer() {
             test.ends_with(effects).await;
         });
     }
+}
+
+#[test]
+fn patch_stays_passed_behind_a_timer_and_an_added_step() {
+    Test::run(Version::Original, Shape::Overtakes, async |_, test| {
+        for round in [1, 2, ROUNDS] {
+            test.advance(Version::PatchedAndLogged, round).await;
+        }
+        test.ends_with("b0 c0").await;
+    });
 }
 
 #[test]

@@ -213,6 +213,10 @@ impl StepOrder {
         let is_wait = step.kind() == StepKind::Wait;
         let is_replayed = result.is_some();
         let position = result.filter(|place| place.is_in_order).map(|place| place.index);
+        // This step cannot tell how far its branch has got, so the position stays there until it returns.
+        if position.is_none() {
+            self.position = self.position_of_branch();
+        }
         let open = OpenStep {
             number: step.number,
             sequence: self.opened,

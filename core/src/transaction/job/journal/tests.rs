@@ -254,6 +254,19 @@ fn branch_that_a_timer_holds_up_has_passed_its_patches() {
 }
 
 #[test]
+fn older_records_behind_a_timer_count_for_patches() {
+    let newer = Step { is_in_order: true, ..concurrent("other branch") };
+    let mut journal = journal(&[concurrent("first"), concurrent("second"), newer]);
+    replay_result(&mut journal, "other branch");
+    journal.order.release();
+
+    replay_result(&mut journal, "first");
+    assert_eq!(journal.patch("between"), Patch::Skipped);
+    replay_result(&mut journal, "second");
+    assert!(matches!(journal.patch("last"), Patch::New(_)));
+}
+
+#[test]
 fn dropped_step_counts_for_patches_but_not_for_divergence() {
     let mut journal = journal_in_order(&[("poll", !0), ("poll", !1), ("removed", !0), ("+patch other", !0)]);
     assert_eq!(journal.expected.divergence(), None);
