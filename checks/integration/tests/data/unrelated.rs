@@ -11,8 +11,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
-use gristmill::report::internal::{CallCommand, CallQuery, Filter, GrainQuery, Inspector, NameQuery, Status};
-use gristmill::{ClusterContext, ClusterIdentity, Commit, DurableCallStatus, GrainStorage as _, Kind, RowChange, Turn};
+use gristmill::monitoring::Erasure;
+use gristmill::report::internal::{
+    CallCommand, CallQuery, EndWaitCommand, Filter, GrainQuery, Inspector, Item as ListedCall, NameQuery, Status,
+    StepQuery,
+};
+use gristmill::{
+    ClusterContext, ClusterIdentity, Commit, DurableCall, DurableCallStatus, GrainStorage as _, Kind, RowChange, Turn,
+};
 use gristmill_core::transaction::StoredCall;
 use gristmill_core::transaction::keys::{self, Table};
 use gristmill_support::wait::{eventually, eventually_ok};
@@ -32,8 +38,8 @@ const TOLERANCE: usize = 15;
 /// The backend takes no simulated time, so this ends all work that waits for no timer.
 const SETTLE_TIME: Duration = Duration::from_millis(150);
 
-/// A job that has begun a long sleep makes no commit after this time.
-const JOB_SETTLE_TIME: Duration = Duration::from_secs(15);
+/// After this time, sleeping jobs make no commit, and the first hourly search for unused topics has ended.
+const STARTUP_TIME: Duration = Duration::from_secs(35);
 
 type Operation = (&'static str, fn(&Scene) -> LocalBoxFuture<'_, ()>);
 
@@ -51,6 +57,9 @@ const OPERATIONS: &[Operation] = operations! { it;
     "one-way message" => it.subject.change().one_way().await.unwrap(),
     "write-behind change" => it.subject.change_behind().await.unwrap(),
     "stream" => it.subject.watch().await.unwrap().next().await.unwrap().unwrap(),
+    "followed stream" => it.subject.watch().follow().await.unwrap().next().await.unwrap().unwrap(),
+    "presence" => it.subject.attend().await.unwrap().next().await.unwrap().unwrap(),
+    "timer" => it.finish(Action::StartTimer).await,
     "new key" => it.subject.change().once("new").await.unwrap(),
     "duplicate" => it.subject.fill().once("fill").await.unwrap(),
     "atomic call" => it.context.atomically((it.subject.change(), it.partner.change())).once("new").await.unwrap(),
@@ -67,6 +76,7 @@ const OPERATIONS: &[Operation] = operations! { it;
     "recurring call" => it.finish(Action::StartSeries).await,
     "cancellation of a series" => it.act(Action::CancelSeries).await,
     "job with each kind of step" => it.finish(Action::StartJob).await,
+    "job with a patch" => it.finish(Action::StartPatchedJob).await,
     "cancellation of a job" => it.act(Action::CancelJob).await,
     "reminder" => finished(it.subject.remind(Some(1))).await.unwrap(),
     "cancellation of a reminder" => it.subject.remind(None).await.unwrap(),
@@ -76,6 +86,7 @@ const OPERATIONS: &[Operation] = operations! { it;
     "change of an index" => it.act(Action::ChangeIndex).await,
     "query of a value" => it.context.find(Item::TAGS).equal(SUBJECT.into()).page(1_000).await.unwrap(),
     "count of a value" => it.context.find(Item::TAGS).equal(SUBJECT.into()).count().await.unwrap(),
+    "query of a range" => it.context.find(Item::TAGS).range(SUBJECT.to_owned()..).page(1_000).await.unwrap(),
     "page of an index" => it.context.find(Item::TAGS).descending().page(3).await.unwrap(),
     "page of a kind" => it.context.find_all::<ItemClient>().page(3).await.unwrap(),
 
@@ -85,25 +96,37 @@ const OPERATIONS: &[Operation] = operations! { it;
     "publication in a turn" => it.finish(Action::Publish).await,
     "durable publication" => finished(DURABLE.with_key(SUBJECT).publish(&it.context, &1)).await.unwrap(),
     "at-most-once publication" => finished(LIVE.with_key(SUBJECT).publish(&it.context, &1)).await.unwrap(),
+    "stream of a topic" => DURABLE.with_key(SUBJECT).subscribe(&it.context).await.unwrap(),
     "untyped subscription" => it.context.subscribe_grain(SUBJECT, subject()).await.unwrap(),
+    "end of an untyped subscription" => it.context.unsubscribe_grain(SUBJECT, subject()).await.unwrap(),
+    "untyped publication" => it.context.publish(SUBJECT, String::new()).await.unwrap(),
 
     "deletion" => it.context.grain(subject()).delete().await.unwrap(),
     "deletion in a turn" => it.act(Action::Delete).await,
     "scheduled deletion" => it.finish(Action::Expire).await,
     "deletion without a host" => it.context.grain(in_slot("removed").last().unwrap()).delete().await.unwrap(),
     "erasure" => it.inspector.erase(subject()).await.unwrap(),
+    "dry run of an erasure, less one pass" => it.count_tenant().await,
+    "erasure of 1 grain, less two passes" => it.erase_tenant(1).await,
+    "erasure of 100 grains, less two passes" => it.erase_tenant(100).await,
 
     "page of scheduled calls" => it.context.durable_calls(DurableCallStatus::Scheduled).page(3).await.unwrap(),
     "page of waiting calls" => it.context.durable_calls(DurableCallStatus::Waiting).page(3).await.unwrap(),
     "page of dead letters" => it.context.durable_calls(DurableCallStatus::Refused).page(3).await.unwrap(),
     "report of a grain" => it.context.grain_report(subject()).await.unwrap(),
+    "end of an activation" => it.context.operator("test").end(subject()).await.unwrap(),
     "data of a grain" => it.inspector.grain(GrainQuery { grain: subject(), ..GrainQuery::default() }).await.unwrap(),
     "names of a kind" => it.inspector.names(NameQuery { kind: "item".into(), after: None, limit: 3 }).await.unwrap(),
     "first calls of all grains" => it.list(Filter::default()).await,
     "calls that a grain stores" => it.list(Filter { holder: Some(subject()), ..Filter::default() }).await,
     "jobs of a grain" => it.list(to_subject(Status::Running)).await,
+    "one job with its waits" => it.sleeping_job().await,
+    "steps of a job" => it.list_steps().await,
+    "end of a sleep" => it.wake().await,
     "retry of a dead letter" => it.retry(to_subject(Status::Refused)).await,
     "discard of a dead letter" => it.discard(to_subject(Status::Refused)).await,
+    "retry by a program" => it.first_dead_letter().await.run_now().await.unwrap(),
+    "discard by a program" => it.first_dead_letter().await.remove().await.unwrap(),
     "discard of a job" => it.discard(to_subject(Status::Running)).await,
     "early run of scheduled calls" => it.retry(scheduled_by_subject()).await,
     "discard of scheduled calls" => it.discard(scheduled_by_subject()).await,
@@ -142,7 +165,7 @@ impl Scene {
         };
         join_all(in_slot("item").take(unrelated).map(|grain| scene.fill(grain))).await;
         join_all(in_slot("removed").take(unrelated).map(|grain| scene.add_backlog(grain))).await;
-        sleep(JOB_SETTLE_TIME).await;
+        sleep(STARTUP_TIME).await;
         scene
     }
 
@@ -190,9 +213,52 @@ impl Scene {
         finished(self.act(action)).await;
     }
 
-    async fn list(&self, filter: Filter) {
+    fn erasure(&self) -> Erasure {
+        self.context.operator("test").erase_all(["item"]).first_part(SUBJECT)
+    }
+
+    async fn count_tenant(&self) {
+        assert_eq!(self.erasure().dry_run().await.unwrap().total_grains(), 1);
+        self.meter.deduct_erasure_passes("item", 1).await;
+    }
+
+    /// The subject is the first of the grains. The number of passes must not depend on how many follow.
+    async fn erase_tenant(&self, grains: u64) {
+        for number in 1..grains {
+            ItemClient::new(&self.context, format!(r#"["{SUBJECT}",{number}]"#)).change().await.unwrap();
+        }
+        self.meter.take();
+        assert_eq!(self.erasure().run().await.unwrap().total_grains(), grains);
+        self.meter.deduct_erasure_passes("item", 2).await;
+    }
+
+    async fn first_dead_letter(&self) -> DurableCall {
+        self.context.durable_calls(DurableCallStatus::Refused).page(1).await.unwrap().calls.remove(0)
+    }
+
+    async fn sleeping_job(&self) -> ListedCall {
+        let id = self.list(to_subject(Status::Running)).await.id;
+        let job = self.list(Filter { id: Some(id), holder: Some(subject()), ..Filter::default() }).await;
+        assert_eq!(job.waits.len(), 1);
+        job
+    }
+
+    async fn list_steps(&self) {
+        let job = self.sleeping_job().await;
+        let query = StepQuery { grain: job.grain, job: job.id, start: 0, end: job.steps, with_data: true };
+        assert!(!self.inspector.steps(query).await.unwrap().is_empty());
+    }
+
+    async fn wake(&self) {
+        let job = self.sleeping_job().await;
+        let command = EndWaitCommand { grain: job.grain, job: job.id, steps: job.steps, wait: job.waits[0].index };
+        assert!(self.inspector.wake(command).await.unwrap());
+    }
+
+    /// Returns the first match.
+    async fn list(&self, filter: Filter) -> ListedCall {
         let page = self.inspector.calls(CallQuery { filter, limit: 3, ..CallQuery::default() }).await.unwrap();
-        assert!(!page.items.is_empty());
+        page.items.into_iter().next().unwrap()
     }
 
     async fn retry(&self, filter: Filter) {

@@ -44,7 +44,9 @@ pub(super) enum Action {
     ChangeRows,
     ChangeIndex,
     StartJob,
+    StartPatchedJob,
     CancelJob,
+    StartTimer,
     Subscribe,
     Unsubscribe,
     Publish,
@@ -94,7 +96,9 @@ impl Item {
             }
             Action::ChangeIndex => self.tags = vec!["other".into()],
             Action::StartJob => _ = turn.send(me.work()),
+            Action::StartPatchedJob => _ = turn.send(me.work_with_patch()),
             Action::CancelJob => turn.cancel(me.rest()),
+            Action::StartTimer => turn.start_timer(SOON, me.finish()),
             Action::Subscribe => turn.subscribe(&DURABLE),
             Action::Unsubscribe => turn.unsubscribe(&DURABLE.with_key(turn.name())),
             Action::Publish => turn.publish(&DURABLE.with_key(turn.name()), &1),
@@ -120,6 +124,11 @@ impl Item {
     }
 
     pub(super) fn watch(&self, view: &View<Self>) -> impl Stream<Item = u64> {
+        view.changes().map(|item| item.changes)
+    }
+
+    pub(super) fn attend(&self, view: &View<Self>) -> impl Stream<Item = u64> {
+        view.track_presence(view.me().change(), view.me().change());
         view.changes().map(|item| item.changes)
     }
 
@@ -161,6 +170,12 @@ impl Item {
 
     async fn rest(job: &Job<Self>) {
         job.sleep("rest", MONTH).await;
+    }
+
+    async fn work_with_patch(job: &Job<Self>) {
+        if job.patched("finish") {
+            job.update("end", |item, _| item.finish()).await;
+        }
     }
 
     async fn work(job: &Job<Self>) {

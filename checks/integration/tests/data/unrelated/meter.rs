@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures_util::TryFutureExt as _;
 use gristmill::storage::MemoryStorage;
 use gristmill::{ClusterIdentity, Commit, GrainStorage, Kind, Order, Record, Reminder, StorageFuture, Timing};
+use gristmill_core::transaction::keys::Table;
 use gristmill_testkit::TestCluster;
 use tokio::task;
 
@@ -40,6 +41,18 @@ impl Meter {
 
     pub(super) fn take(&self) -> Cost {
         take(&mut self.cost.lock().unwrap())
+    }
+
+    /// Deducts the rows that each pass of `erase_all` reads by design (decision 80): all scheduled calls, and the names
+    /// of the kind, once for records and once for reminders.
+    pub(super) async fn deduct_erasure_passes(&self, kind: &str, passes: usize) {
+        const ALL: usize = 10_000;
+
+        let Range { start, end } = Table::Schedule.all();
+        let calls = self.backend.scan(&*start..&*end, Order::Ascending, ALL).await.unwrap();
+        let names = self.backend.names(kind, None, Order::Ascending, ALL).await.unwrap();
+        let mut cost = self.cost.lock().unwrap();
+        cost.rows_read = cost.rows_read.checked_sub(passes * (calls.len() + 2 * names.len())).unwrap();
     }
 
     fn count_read(&self, rows: usize) {
