@@ -1,25 +1,37 @@
 //! Readers that follow the changes of a grain through all faults, and their presence.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
-use gristmill::CallError;
+use gristmill::storage::NewState;
+use gristmill::{CallError, ClusterIdentity};
 use gristmill_testkit::internal::{Host, Internals as _};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::caller::Caller;
 use crate::change::{ExecutionId, Grain};
 use crate::feature::{Feature, Verdict, ensure, operation, rules};
+use crate::grains::page::PageClient;
 use crate::grains::tracker::TrackerClient;
 use crate::history::{CommonState, History};
-use crate::recorder::Recorder;
+use crate::recorder::{Moment, Recorder};
 
 pub(crate) const FEATURE: Feature = Feature {
     // A stream keeps its grain active, which hides a lost wake-up.
-    operations: &[operation!(follow_to_the_end).weight(2).rarity(4), operation!(follow_briefly).rarity(3)],
+    operations: &[
+        operation!(follow_to_the_end).weight(2).rarity(4),
+        operation!(follow_briefly).rarity(3),
+        operation!(follow_a_deleted_grain).rarity(3),
+    ],
     final_operations: &[operation!(await_followers), operation!(await_presence)],
-    rules: rules![follower_catches_up, follower_outlasts_all_faults, exactly_the_readers_are_present],
-    expected_counts: &["follower: up to date", "follower: present"],
+    rules: rules![
+        follower_catches_up,
+        follower_outlasts_all_faults,
+        exactly_the_readers_are_present,
+        follower_recreates_no_grain
+    ],
+    expected_counts: &["follower: up to date", "follower: present", "follower: grain stays deleted"],
 };
 
 /// After the cluster has settled.
@@ -56,6 +68,14 @@ struct Presence {
     present: Result<Vec<u32>, CallError>,
 }
 
+/// The deletion of a followed page has returned `Ok`.
+#[derive(Debug)]
+struct PageDeleted {
+    page: ClusterIdentity,
+    /// Its creation, and the first opening of its stream.
+    preparation: Range<Moment>,
+}
+
 /// It also records its end if its process crashes.
 struct Reader {
     caller: Caller,
@@ -75,6 +95,25 @@ async fn follow_to_the_end(mut caller: Caller) {
 async fn follow_briefly(mut caller: Caller) {
     let duration = caller.random.milliseconds(0..2_000);
     _ = timeout(duration, Reader { caller, grain: Grain::Tracker }.follow()).await;
+}
+
+async fn follow_a_deleted_grain(mut caller: Caller) {
+    let page = PageClient::new(&caller.context, caller.operation.to_string());
+    let started = caller.recorder.now();
+    let Ok(()) = page.write().await else { return };
+    let Ok(mut stream) = page.watch().follow().await else { return };
+    let preparation = started..caller.recorder.now();
+
+    let delay = caller.random.milliseconds(0..1_000);
+    let duration = delay + caller.random.milliseconds(0..3_000);
+    let read = async { while stream.next().await.is_some() {} };
+    let delete = async {
+        sleep(delay).await;
+        if page.as_ref().delete().await.is_ok() {
+            caller.recorder.record_and_note(PageDeleted { page: page.as_ref().identity().clone(), preparation });
+        }
+    };
+    _ = tokio::join!(timeout(duration, read), delete);
 }
 
 impl Reader {
@@ -159,6 +198,19 @@ fn follower_outlasts_all_faults(history: &History) -> Verdict {
     for interrupted in history.observed::<Interrupted>() {
         let is_client = interrupted.process.is_some_and(|process| process.host == Host::Client);
         ensure!(!is_client, "a stream ends at {:?} with {:?}", interrupted.at, interrupted.0);
+    }
+    Ok(())
+}
+
+/// A failure during the preparation can delay a request or a commit that may create the page. No later one excuses.
+fn follower_recreates_no_grain(history: &History) -> Verdict {
+    for deleted in history.observed::<PageDeleted>().filter(|deleted| !history.has_failures(&deleted.preparation)) {
+        let changes = history.commits.iter().filter_map(|commit| commit.sent.commit.state.as_ref());
+        let changes = changes.filter(|change| change.grain == deleted.page);
+        let mut later = changes.skip_while(|change| change.old.is_none() || change.new != NewState::Nothing);
+        let is_recreated = later.any(|change| matches!(&change.new, NewState::Record(it) if !it.data.is_empty()));
+        ensure!(!is_recreated, "{deleted:?}, but it is stored again");
+        history.count("follower: grain stays deleted");
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The workload's grains. Each but the meter [executes](execution::execute) changes.
+//! The workload's grains. Each but the meter and the page [executes](execution::execute) changes.
 #![allow(unreachable_pub, reason = "`pub` makes a method part of a grain's client")]
 
 mod batcher;
@@ -8,6 +8,7 @@ mod ledger;
 mod lobby;
 pub(crate) mod meter;
 pub(crate) mod movable;
+pub(crate) mod page;
 pub(crate) mod profile;
 mod relay;
 pub(crate) mod room;
@@ -27,6 +28,7 @@ pub(crate) use self::execution::{Execution, Refused};
 pub(crate) use self::ledger::{Ledger, LedgerClient, job};
 use self::lobby::Lobby;
 use self::meter::Meter;
+use self::page::Page;
 pub(crate) use self::relay::Receipt;
 use self::relay::Relay;
 use self::room::Room;
@@ -65,6 +67,7 @@ fn with_common_kinds(versioned: [Kind; 2], recorder: &Recorder, setup: Setup) ->
         Kind::with::<Ledger>(recorder.clone()).intercept(check_tag).idle_after(IDLE_TIMEOUT),
         Kind::with::<Relay>(recorder.clone()),
         Kind::of::<Meter>(),
+        Kind::of::<Page>().idle_after(IDLE_TIMEOUT),
         Kind::with::<Tracker>(recorder.clone()).write_behind_delay(WRITE_BEHIND_DELAY).idle_after(IDLE_TIMEOUT),
         Kind::with::<Session>(recorder.clone()).idle_after(IDLE_TIMEOUT),
         Kind::with::<Batcher>(recorder.clone()).local().idle_after(IDLE_TIMEOUT),

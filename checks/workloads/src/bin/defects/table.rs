@@ -29,6 +29,14 @@ pub(crate) const DEFECTS: &[Defect] = &[
         text: "self.search_storage(self.scope, Source::OtherSchedules).await?;",
         replacement: "if !$ON { $0 }",
     },
+    // A follower reopens its stream like a new reader.
+    Defect {
+        name: "FollowerRecreates",
+        rule: "follower_recreates_no_grain",
+        file: "actors/src/request/stream/follower.rs",
+        text: "self.grain.metadata.forbid_creation();",
+        replacement: "if !$ON { $0 }",
+    },
     // An operator's command applies to a dead letter that has recorded more steps since it was read.
     Defect {
         name: "StaleCommand",

@@ -1,16 +1,20 @@
 //! A topic that is used again, during or after its removal, delivers each message once and in order.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
-use gristmill::{ClusterContext, ClusterIdentity, Kind};
+use gristmill::{ClusterContext, ClusterIdentity, Kind, Turn};
 use gristmill_core::transaction::STORED_TOPIC_KIND;
 use gristmill_testkit::World;
-use gristmill_testkit::internal::{Internals as _, run_once, seeds_or};
+use gristmill_testkit::internal::{Action, Fault, Internals as _, run_once, seeds_or};
+use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::grains::{EVENTS, Order, OrderClient};
 use super::{await_erasure, with_short_retention};
+use crate::admin::AdminApi;
 use crate::deletion::traces_of;
-use crate::harness::{MINUTE, SECOND, eventually};
+use crate::harness::{DAY, MINUTE, SECOND, eventually};
 
 /// Subscribes a grain, and waits until it has handled these new events.
 pub(super) async fn receive(world: &World, context: &ClusterContext, order: &OrderClient, key: &str, events: &[u32]) {
@@ -83,4 +87,111 @@ fn grain_subscribes_to_an_active_topic_after_its_removal() {
         database.replace(&topic, Some(version), None).await.unwrap();
         context.subscribe_grain("news", grain).await.unwrap();
     });
+}
+
+/// Publishes to the topic with its name. A repeated call publishes nothing.
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Publisher {
+    last: u32,
+}
+
+#[gristmill::grain]
+impl Publisher {
+    fn announce(&mut self, turn: &Turn<Self>, event: u32) {
+        if event > self.last {
+            self.last = event;
+            turn.publish(&EVENTS.with_key(turn.name()), &event);
+        }
+    }
+}
+
+fn inject_random_fault(world: &World) {
+    const ACTIONS: [Action; 8] = [
+        Action::UnreliableCommits,
+        Action::UnreliableCommits,
+        Action::SlowDatabase,
+        Action::LoseDatabase,
+        Action::Crash,
+        Action::Stall,
+        Action::Partition,
+        Action::Restart,
+    ];
+    let duration = Duration::from_millis(world.random(1_000..10_000));
+    world.inject(Fault::new(ACTIONS[world.random(0..ACTIONS.len())], world.random(0..2), duration));
+}
+
+async fn return_under_a_fault(world: &World, context: &ClusterContext, key: &str) {
+    let order = OrderClient::new(context, key);
+    let publisher = PublisherClient::new(context, key);
+    inject_random_fault(world);
+    world.retry(|| order.subscribe(key.into())).await;
+    for event in [3, 4] {
+        world.retry(|| publisher.announce(event)).await;
+    }
+}
+
+/// The first cleanup removes the positions about 90 s after the start, unless a fault delays it.
+async fn race_with_the_cleanup(world: &World, context: &ClusterContext) {
+    sleep((86 * SECOND).saturating_sub(world.elapsed())).await;
+    let early = async {
+        sleep(Duration::from_millis(world.random(0..5_000))).await;
+        return_under_a_fault(world, context, "early").await;
+    };
+    let racing = async {
+        while world.elapsed() < 100 * SECOND && !traces_of(world, "racing\\x00P").is_empty() {
+            sleep(SECOND / 200).await;
+        }
+        return_under_a_fault(world, context, "racing").await;
+    };
+    tokio::join!(early, racing);
+    world.settle().await;
+}
+
+async fn await_removal(world: &World, key: &str) {
+    let topic = ClusterIdentity::new(STORED_TOPIC_KIND, format!("typed/{}", EVENTS.with_key(key).name()));
+    while world.database().unwrap().load(&topic).await.unwrap().is_some() {
+        assert!(world.elapsed() < 8 * MINUTE, "{topic} stays");
+        // A cleanup that a fault has slowed down postpones the next one.
+        world.jump(DAY);
+        sleep(10 * SECOND).await;
+    }
+}
+
+/// Each member checks the stored kinds before and after the grace period.
+async fn assert_no_kind_is_unhosted(world: &World) {
+    sleep(31 * SECOND).await;
+    world.jump(5 * MINUTE);
+    sleep(31 * SECOND).await;
+    let cluster = AdminApi::new(world).wait_for("cluster", |cluster| cluster["problems"].is_array()).await;
+    let problems = cluster["problems"].to_string();
+    assert!(!problems.contains("unhosted_kind"), "{problems}");
+}
+
+#[test]
+#[ignore = "drill"]
+fn cleanup_under_faults_loses_and_repeats_no_message() {
+    const KEYS: [&str; 3] = ["early", "racing", "late"];
+
+    for seed in seeds_or(2) {
+        run_once(with_short_retention(), seed, async |world| {
+            let context = world.start(2, [Kind::of::<Order>().idle_after(None), Kind::of::<Publisher>()]).await;
+            for key in KEYS {
+                let order = OrderClient::new(&context, key);
+                receive(world, &context, &order, key, &[1, 2]).await;
+                order.unsubscribe(key.into()).await.unwrap();
+            }
+            race_with_the_cleanup(world, &context).await;
+            await_removal(world, "late").await;
+            return_under_a_fault(world, &context, "late").await;
+            world.settle().await;
+            assert_no_kind_is_unhosted(world).await;
+
+            for key in KEYS {
+                let publisher = PublisherClient::new(&context, key);
+                world.retry(|| publisher.announce(5)).await;
+                world.settle().await;
+                assert_eq!(OrderClient::new(&context, key).events().await.unwrap(), [1, 2, 3, 4, 5], "{key}");
+            }
+        });
+    }
 }
