@@ -322,7 +322,8 @@ impl Kind {
     /// so a hook that writes then creates the grain, even a deleted one.
     ///
     /// With `false`, they fail with [`NotFound`](crate::ErrorCode::NotFound) and store nothing, also through a gateway.
-    /// This applies to struct grains with a stored state, but not to the reads in an atomic call.
+    /// This applies to struct grains with a stored state, but not to the reads in an atomic call. A unit struct is
+    /// stored once it has written a row or run an SQL statement.
     #[doc(alias("must_exist", "404"))]
     #[must_use]
     pub fn create_on_read(mut self, creates: bool) -> Self {

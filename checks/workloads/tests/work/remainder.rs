@@ -2,6 +2,7 @@
 
 mod grains;
 mod readers;
+mod starts;
 mod topics;
 
 use futures_util::future::join_all;

@@ -2,12 +2,19 @@
 
 use gristmill_core::placement::deactivation::{Cause, Start};
 use gristmill_core::stream::Pull;
+use gristmill_core::transaction::Entry;
+use gristmill_core::transaction::keys::Table;
 use gristmill_messages::Payload;
+use gristmill_storage::StorageError;
 
-use crate::call::{Envelope, ErrorCode, GrainError, Reply};
+use crate::call::{Envelope, ErrorCode, GrainError, Reply, Reserved};
 use crate::grain::stream::deleted;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::persistence::OpenTurn;
+use crate::runtime::clock::wall_clock;
+
+/// A grain without a record has few calls.
+const MAX_CHECKED_CALLS: usize = 16;
 
 impl Activation {
     /// Tells the reader of a new stream if the grain has a record. A missing one then means a deletion.
@@ -56,6 +63,21 @@ impl Activation {
             && self.definition.format.is_some()
             && pipeline.is_settled()
             && !pipeline.has_record()
+    }
+
+    /// Counts a stored call that is due as a caller. Readers could otherwise end each activation before it runs.
+    /// A wake does not count, because it can arrive after the deletion of its call.
+    pub(super) async fn allow_creation_if_called(&self) -> Result<(), StorageError> {
+        let ranges = [Table::Inbox, Table::Schedule].map(|table| table.of_grain(self.context.identity()));
+        let rows = match self.driver.storage().first_rows_of_each(ranges.into(), MAX_CHECKED_CALLS).await {
+            Err(StorageError::NoTurns) => return Ok(()),
+            rows => rows?,
+        };
+        // A topic may defer a message before it learns of the deletion.
+        if Entry::all(rows).any(|it| it.call.next <= wall_clock() && it.call.method != Reserved::Deferred.name()) {
+            self.driver.readers.creation.allow();
+        }
+        Ok(())
     }
 
     /// Undoes the running turn and ends the activation, if it [must not create](Self::must_not_create) its grain.

@@ -207,6 +207,9 @@ impl StructHandle {
             self.activation.driver.request_start();
             return;
         }
+        if self.activation.has_queued_start.swap(true, Ordering::Relaxed) {
+            return;
+        }
         // Only a hook that was postponed can be undone without failing the other callers.
         let mut start = Envelope::start();
         start.origin.metadata.forbid_creation();

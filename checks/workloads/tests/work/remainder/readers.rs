@@ -86,7 +86,7 @@ async fn await_item(edits: &mut ReplyStream<u32>, expected: u32) {
     timeout(MINUTE, async { while edits.next().await.unwrap().unwrap() != expected {} }).await.unwrap();
 }
 
-fn is_not_found(result: &Result<u32, CallError>) -> bool {
+pub(super) fn is_not_found(result: &Result<u32, CallError>) -> bool {
     matches!(result, Err(CallError::Failed(RequestError::Rejected(error))) if error.code == ErrorCode::NotFound)
 }
 

@@ -41,6 +41,9 @@ impl Changes {
         let node = context.cluster.original_node();
         let grain = context.identity();
         if driver.has_state() {
+            if self.activation.must_not_create() {
+                Box::pin(self.activation.allow_creation_if_called()).await.map_err(read_error)?;
+            }
             if definition.on_activate.is_some() && !self.activation.must_not_create() {
                 // In advance, because a timeout drops the hook.
                 node.failed_starts.insert(grain, self.has_stored_state());
@@ -87,6 +90,10 @@ impl Changes {
         // The lease may have expired while the state was loaded.
         context.cluster.lease().held().await;
         if driver.readers.is_discarded() {
+            return Err(aborted());
+        }
+        // Its readers fail whatever the hook does.
+        if !self.activation.creates_on_read && self.activation.prevent_creation() {
             return Err(aborted());
         }
 

@@ -1,0 +1,152 @@
+//! Readers that must not create their grain neither run its hook in vain, nor hold up its other callers.
+
+use std::num::NonZeroUsize;
+
+use super::readers::is_not_found;
+use futures_util::future::join_all;
+use futures_util::{Stream, StreamExt as _};
+use gristmill::{CallError, ClusterContext, Kind, Turn, View};
+use gristmill_testkit::World;
+use gristmill_testkit::internal::{run_once, seeds_or};
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use crate::deletion::traces_of;
+use crate::harness::{SECOND, eventually};
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Sheet {
+    edits: u32,
+    starts: u32,
+}
+
+#[gristmill::grain]
+impl Sheet {
+    #[call(on_activate)]
+    async fn start(&mut self, turn: &Turn<Self>) -> Result<(), CallError> {
+        match turn.name().as_str() {
+            "slow" => sleep(SECOND / 5).await,
+            "registers" => ShelfClient::new(turn, "all").add(turn.name().to_string()).await?,
+            "fails" => return Err(CallError::failed("no such customer".to_string())),
+            _ => {}
+        }
+        self.starts += 1;
+        Ok(())
+    }
+
+    fn edit(&mut self) {
+        self.edits += 1;
+    }
+
+    fn edits(&self) -> u32 {
+        self.edits
+    }
+
+    fn watch(&self, view: &View<Self>) -> impl Stream<Item = u32> {
+        view.changes().map(|sheet| sheet.edits)
+    }
+}
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Shelf {
+    names: Vec<String>,
+}
+
+#[gristmill::grain]
+impl Shelf {
+    fn add(&mut self, name: String) {
+        self.names.push(name);
+    }
+
+    fn order(&mut self, turn: &Turn<Self>, name: String) {
+        turn.send(SheetClient::new(turn, name).edit());
+    }
+}
+
+fn run(kind: &Kind, test: impl AsyncFn(&World, &ClusterContext) + Sync) {
+    for seed in seeds_or(1) {
+        run_once(World::builder(), seed, async |world| {
+            test(world, &world.start(1, [kind.clone(), Kind::of::<Shelf>()]).await).await;
+        });
+    }
+}
+
+fn strict() -> Kind {
+    Kind::of::<Sheet>().create_on_read(false)
+}
+
+async fn assert_durable_call_runs(world: &World, context: &ClusterContext) {
+    sleep(SECOND / 10).await;
+    ShelfClient::new(context, "all").order("slow".to_string()).await.unwrap();
+    eventually(world, 3 * SECOND, "the durable call runs", async || !traces_of(world, r#"edits\":1"#).is_empty()).await;
+}
+
+#[test]
+fn pollers_do_not_starve_a_durable_call() {
+    run(&strict(), async |world, context| {
+        let sheet = SheetClient::new(context, "slow");
+        let poll = async {
+            loop {
+                drop(sheet.edits().await);
+                sleep(SECOND / 1000).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = poll => {}
+            () = assert_durable_call_runs(world, context) => {}
+        }
+    });
+}
+
+#[test]
+fn followers_do_not_starve_a_durable_call() {
+    run(&Kind::of::<Sheet>(), async |world, context| {
+        let sheet = SheetClient::new(context, "slow");
+        sheet.edit().await.unwrap();
+        let _followers = join_all((0..300).map(async |_| sheet.watch().follow().await.unwrap())).await;
+        sleep(SECOND).await;
+        sheet.as_ref().delete().await.unwrap();
+        assert_durable_call_runs(world, context).await;
+    });
+}
+
+#[test]
+fn read_of_a_missing_grain_has_no_effect_through_its_hook() {
+    run(&strict(), async |world, context| {
+        assert!(is_not_found(&SheetClient::new(context, "registers").edits().await));
+        assert_eq!(traces_of(world, "registers"), [""; 0]);
+    });
+}
+
+#[test]
+fn missing_grain_is_not_found_even_if_its_hook_would_fail() {
+    run(&strict(), async |_, context| {
+        let read = SheetClient::new(context, "fails").edits().await;
+        assert!(is_not_found(&read), "{read:?}");
+    });
+}
+
+#[test]
+fn reads_of_a_starting_grain_do_not_fill_its_mailbox() {
+    // `true` is the control.
+    for creates in [true, false] {
+        let kind = Kind::of::<Sheet>().create_on_read(creates).mailbox(NonZeroUsize::new(16).unwrap());
+        run(&kind, async |_, context| {
+            let sheet = SheetClient::new(context, "slow");
+            sheet.edit().await.unwrap();
+            sheet.as_ref().deactivate().await.unwrap();
+            sleep(SECOND).await;
+            let read = async |index: u32| {
+                sleep(SECOND / 500 * index).await;
+                drop(sheet.edits().await);
+            };
+            let edit = async {
+                sleep(SECOND / 8).await;
+                sheet.edit().await
+            };
+            let (_, edited) = tokio::join!(join_all((0..40).map(read)), edit);
+            assert_eq!(edited, Ok(()), "create_on_read({creates})");
+        });
+    }
+}
