@@ -78,6 +78,15 @@ async fn move_job(mut caller: Caller) {
 
 /// The step outlasts both the grace period of a shutdown and a claim without heartbeats.
 async fn move_long_step(mut caller: Caller) {
+    /// With a limit of one job they run in turn, and more would not fit into the time that a run has to settle.
+    const MAX_LONG_STEPS: usize = 2;
+    struct LongStep;
+
+    if caller.recorder.recorded::<LongStep>(|_| true) >= MAX_LONG_STEPS {
+        return;
+    }
+    caller.recorder.record(LongStep);
+
     let steps = [work(&mut caller, 11_500..14_000)];
     let job = job_with(&mut caller, steps);
     start(&mut caller, &job).await;
