@@ -94,11 +94,13 @@ fn describe(counts: &ErasureCounts) -> String {
 }
 
 fn spelling_advice(counts: &ErasureCounts) -> String {
-    let empty: Vec<_> = counts.grains.iter().filter(|(_, grains)| **grains == 0).map(|(kind, _)| &**kind).collect();
-    if empty.is_empty() {
-        return String::new();
+    if !counts.unknown_kinds.is_empty() {
+        format!(" No host and no grain of {} was found: check the spelling.", counts.unknown_kinds.join(", "))
+    } else if counts.total_grains() == 0 {
+        " Unless they are already erased, check the spelling.".into()
+    } else {
+        String::new()
     }
-    format!(" No grain of {} was found: check the spelling.", empty.join(", "))
 }
 
 impl From<ErasureError> for ApiError {

@@ -21,7 +21,7 @@ pub enum InspectError {
 }
 
 impl InspectError {
-    pub(super) fn older_version() -> Self {
+    pub(crate) fn older_version() -> Self {
         Self::Unsupported("the member runs an older version of Gristmill: finish the upgrade first".into())
     }
 }

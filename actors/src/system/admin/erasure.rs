@@ -17,7 +17,7 @@ use gristmill_messages::{ClusterIdentity, logging};
 use tokio::time::sleep;
 
 pub use self::error::ErasureError;
-use self::pass::{Mode, Pass};
+use self::pass::{Mode, Pass, check_hosts};
 pub use self::progress::ErasureCounts;
 use self::progress::{Observer, Progress};
 use crate::call::schema::inspection::ErasureScope;
@@ -88,6 +88,7 @@ impl Erasure {
     /// See [`ErasureError`].
     pub async fn dry_run(&self) -> Result<ErasureCounts, ErasureError> {
         self.validate()?;
+        check_hosts(&self.cluster, &self.scope).await?;
         let mut progress = self.progress();
         Pass::new(&self.cluster, &self.scope, Mode::Count, &mut progress).run().await?;
         Ok(self.with_unknown_kinds(progress.counts))
@@ -100,6 +101,7 @@ impl Erasure {
     /// See [`ErasureError`].
     pub async fn run(&self) -> Result<ErasureCounts, ErasureError> {
         self.validate()?;
+        check_hosts(&self.cluster, &self.scope).await?;
         record_command(&self.cluster, Operation::EraseAll(self.to_string()), &self.user, &self.reason);
         let mut progress = self.progress();
         let result = self.run_passes(&mut progress).await;

@@ -1,6 +1,9 @@
 //! One search for the grains of an erasure, which deletes or counts them page by page.
 
+use std::fmt::Display;
+
 use bytes::Bytes;
+use futures_util::future::join_all;
 use gristmill_core::transaction::erasure::Finding;
 use gristmill_core::transaction::inspection::Command;
 use gristmill_core::work::retry::shortest_backoff;
@@ -118,19 +121,13 @@ impl<'a> Pass<'a> {
     /// Starts again if the hosts change, because grains may have moved to one that was already asked.
     async fn search_hosts(&mut self) -> Result<(), ErasureError> {
         let mut searched = Vec::new();
-        while searched != self.hosts() {
-            searched = self.hosts();
+        while searched != hosts(self.cluster, self.scope) {
+            searched = hosts(self.cluster, self.scope);
             for host in &searched {
                 self.search_host(*host).await?;
             }
         }
         Ok(())
-    }
-
-    fn hosts(&self) -> Vec<MemberId> {
-        let topology = self.cluster.topology();
-        let members = topology.members().iter().chain(topology.leaving());
-        members.filter(|member| self.scope.is_hosted_by(member)).map(|member| member.id).collect()
     }
 
     async fn search_host(&mut self, host: MemberId) -> Result<(), ErasureError> {
@@ -200,6 +197,20 @@ impl<'a> Pass<'a> {
     }
 }
 
+/// Fails if a host is too old to list its activations, so that such an erasure deletes nothing.
+pub(super) async fn check_hosts(cluster: &ClusterContext, scope: &ErasureScope) -> Result<(), InspectError> {
+    let empty_page = |host| activations(cluster, host, ActivationSearch { scope: scope.clone(), before: Some(0) });
+    let mut errors =
+        join_all(hosts(cluster, scope).into_iter().map(empty_page)).await.into_iter().filter_map(Result::err);
+    errors.find(|error| matches!(error, InspectError::Unsupported(_))).map_or(Ok(()), Err)
+}
+
+fn hosts(cluster: &ClusterContext, scope: &ErasureScope) -> Vec<MemberId> {
+    let topology = cluster.topology();
+    let members = topology.members().iter().chain(topology.leaving());
+    members.filter(|member| scope.is_hosted_by(member)).map(|member| member.id).collect()
+}
+
 async fn activations(
     cluster: &ClusterContext,
     host: MemberId,
@@ -211,7 +222,16 @@ async fn activations(
         Ok(page) if page.has_leaving_host => Err(InspectError::Failed("a host of the grains is still leaving".into())),
         Ok(page) => Ok(page),
         Err(ReportError::NoMember(_)) => Ok(ActivationPage::default()),
-        Err(error) => Err(InspectError::Failed(format!("the member {host} did not list its grains: {error}"))),
+        Err(error) => Err(listing_error(host, &error)),
+    }
+}
+
+/// A member that does not know the request refuses it with the text of [`ReportError::OlderVersion`].
+fn listing_error(host: impl Display, error: &ReportError) -> InspectError {
+    if error.to_string().contains(&ReportError::OlderVersion.to_string()) {
+        InspectError::older_version()
+    } else {
+        InspectError::Failed(format!("the member {host} did not list its grains: {error}"))
     }
 }
 
@@ -223,4 +243,17 @@ async fn retry<T, F: Future<Output = Result<T, InspectError>>>(request: impl Fn(
         }
     }
     request().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusal_of_version_0_1_4_is_not_retried() {
+        let error = |text: &str| listing_error("host", &ReportError::Unanswered(text.into()));
+        let refusal = "the member runs an older version of Gristmill, which does not support admin requests";
+        assert!(matches!(error(refusal), InspectError::Unsupported(_)));
+        assert!(matches!(error("the connection was closed"), InspectError::Failed(_)));
+    }
 }
