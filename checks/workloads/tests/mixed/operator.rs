@@ -65,6 +65,12 @@ struct Commanded {
 #[derive(Debug)]
 struct Drained(MemberId);
 
+/// A drain is about to begin.
+struct Draining;
+
+/// One has been undone.
+struct HostsAgain;
+
 /// Whether an operator has sent this command for a change, with any outcome.
 pub(crate) fn is_commanded(history: &History, command: Command, change: ChangeId) -> bool {
     let mut commands = history.observed::<Commanding>().filter(|it| it.command == command);
@@ -74,9 +80,10 @@ pub(crate) fn is_commanded(history: &History, command: Command, change: ChangeId
 /// If either command fails, the member may stay drained.
 pub(crate) async fn drain_and_host(mut caller: Caller) {
     let members: Vec<_> = caller.context.topology().members().iter().map(|member| member.id).collect();
-    if members.is_empty() {
+    if members.is_empty() || may_leave_only_extra_hosts(&caller) {
         return;
     }
+    caller.recorder.record(Draining);
     let operator = caller.context.operator("workload").grace(GRACE_PERIOD);
     let Ok(Ok(drained)) = timeout(TIMEOUT, operator.drain(caller.random.pick(&members))).await else { return };
     caller.recorder.counts.add("operator: drained");
@@ -85,7 +92,16 @@ pub(crate) async fn drain_and_host(mut caller: Caller) {
     sleep(caller.random.milliseconds(0..1_000)).await;
     if let Ok(Ok(_)) = timeout(TIMEOUT, operator.host(drained.id)).await {
         caller.recorder.counts.add("operator: hosts again");
+        caller.recorder.record(HostsAgain);
     }
+}
+
+/// The cluster would accept such a drain, and have no host once the deploy has removed its extra members.
+fn may_leave_only_extra_hosts(Caller { context, recorder, setup, .. }: &Caller) -> bool {
+    let is_permanent = |address: &str| (0..setup.members).any(|it| address.starts_with(&format!("member-{it}:")));
+    let has_extra_member = context.topology().members().iter().any(|it| !is_permanent(it.address.as_str()));
+    let drained = recorder.recorded::<Draining>(|_| true) - recorder.recorded::<HostsAgain>(|_| true);
+    has_extra_member && drained + 1 >= setup.members
 }
 
 async fn deactivate(mut caller: Caller) {

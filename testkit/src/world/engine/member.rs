@@ -73,6 +73,10 @@ impl Member {
         self.context().is_some_and(|context| !matches!(context.health(), Err(Unhealthy::WarmingUp)))
     }
 
+    pub(super) fn is_fenced(&self) -> bool {
+        self.context().is_some_and(|context| matches!(context.health(), Err(Unhealthy::Fenced(_))))
+    }
+
     pub(super) fn start_process(&mut self, settings: Arc<Settings>, seed: u64, program: Program) {
         let id = ProcessId { host: self.host, restarts: self.starts };
         self.starts += 1;

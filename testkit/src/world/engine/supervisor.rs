@@ -140,6 +140,8 @@ impl Supervisor {
                     self.member(host).version = version;
                 }
             }
+            // An orchestrator does not scale in while members are not ready. They may need these for their majority.
+            Step::Remove(hosts) if self.members.iter().take(hosts.start).any(Member::is_fenced) => return false,
             Step::Remove(hosts) => {
                 self.shared.lock().extra_members = 0;
                 self.terminate(hosts, None);
