@@ -16,6 +16,7 @@ use crate::call::reserved::{STORED_TOPIC_KIND, SWEEPER_KIND};
 use crate::node::Work;
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
+use crate::persistence::orphans::has_no_orphans;
 use crate::runtime::clock::wall_clock;
 use crate::telemetry::warn_throttled;
 
@@ -27,7 +28,7 @@ const PAUSE_FACTOR: u32 = 3;
 
 const MAX_CONCURRENT_COMMITS: usize = 16;
 
-/// Runs for as long as the node does. Returns if the storage backend has no transactions, or cannot list its records.
+/// Runs for as long as the node does. Returns if the storage backend cannot list its records.
 pub(super) async fn remove_unused_topics(cluster: ClusterContext, storage: Store) {
     let retention = cluster.original_node().config.idempotency_retention;
     let driver = CleanupDriver { cluster, storage, retention };
@@ -35,7 +36,9 @@ pub(super) async fn remove_unused_topics(cluster: ClusterContext, storage: Store
     let mut cleanup = Cleanup::default();
     loop {
         sleep(POLL_INTERVAL).await;
-        if driver.is_responsible() && due <= wall_clock() {
+        // Only a backend with transactions is ever clean. Another one may know only the application's kinds.
+        let has_transactions = has_no_orphans(driver.cluster.original_node());
+        if has_transactions && driver.is_responsible() && due <= wall_clock() {
             cleanup = driver.successor_of(cleanup).await;
             let Some(busy) = driver.run(&mut cleanup).await else { return };
             due = wall_time::after(wall_clock(), cleanup::interval(retention, busy));
@@ -110,10 +113,6 @@ impl CleanupDriver {
     }
 
     async fn list(&self, after: Option<&str>) -> Result<Vec<ListedTopic>, StorageError> {
-        if after.is_none() {
-            // A backend without transactions fails here. It may know only the application's kinds.
-            self.storage.first_rows(keys::all_collections(), 1).await?;
-        }
         let names = self.storage.names(STORED_TOPIC_KIND, after, Order::Ascending, PAGE).await?;
         if names.is_empty() {
             return Ok(Vec::new());
