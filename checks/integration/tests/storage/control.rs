@@ -138,7 +138,7 @@ async fn reserved_connection_counts_against_the_limit() {
         let sessions = format!("pg_stat_activity WHERE application_name = 'limit{limit}'");
         eventually("as many connections are open as the limit allows", async || {
             version(&storage).await.unwrap();
-            join_all((0..50).map(async |_| storage.reminders(&roster()).await.unwrap())).await;
+            join_all((0..50).map(async |_| storage.fingerprint().await.unwrap())).await;
             usize::try_from(count(&admin, &sessions).await) == Ok(limit)
         })
         .await;

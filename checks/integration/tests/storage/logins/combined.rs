@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::{join_all, try_join_all};
-use gristmill::{ClusterIdentity, GrainStorage, PostgresStorage, Sql, StorageError};
+use gristmill::{GrainStorage, PostgresStorage, Sql, StorageError};
 use gristmill_support::standby::count;
 use gristmill_support::wait::eventually;
 use tokio::time::{advance, pause, resume};
@@ -21,8 +21,7 @@ async fn growing_cluster_closes_no_connection_within_the_limit() {
     let storage = shop.connect().await;
     shop.set_password("hush-new").await;
     serve_until_reported(&storage, WRONG_PASSWORD).await;
-    let grain = ClusterIdentity::new("account", "alice");
-    let reads = try_join_all([(); 10].map(|()| storage.reminders(&grain)));
+    let reads = try_join_all([(); 10].map(|()| storage.fingerprint()));
     let (read, ()) = tokio::join!(biased; reads, async { storage.set_cluster_size(20) });
     read.unwrap();
 }
