@@ -222,6 +222,12 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         self.version.has_record()
     }
 
+    /// The version of that record.
+    #[must_use]
+    pub fn stored_version(&self) -> Option<u64> {
+        self.version.current()
+    }
+
     /// The time of the first input.
     #[must_use]
     pub const fn activated(&self) -> Option<u64> {

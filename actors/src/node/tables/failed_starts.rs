@@ -1,7 +1,7 @@
 //! The grains whose postponed `on_activate` has not succeeded.
 //!
 //! Placement regards such a grain as active, and so cannot report the failure. Its next activation therefore does not
-//! postpone the hook, unless its stored state was deleted in between.
+//! postpone the hook, unless its record has changed in between. The hook may then have succeeded on another member.
 #![cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only struct grains postpone their hooks"))]
 
 use std::collections::BTreeMap;
@@ -14,21 +14,21 @@ use crate::runtime::sync::lock;
 /// A grain that is forgotten costs its callers one more attempt.
 const CAPACITY: usize = 65_536;
 
-/// Whether each grain had a stored state, by its hash.
+/// The version that the record of each grain had, by its hash.
 #[derive(Debug, Default)]
-pub(crate) struct FailedStarts(Mutex<BTreeMap<u64, bool>>);
+pub(crate) struct FailedStarts(Mutex<BTreeMap<u64, Option<u64>>>);
 
 impl FailedStarts {
-    pub(crate) fn contains(&self, grain: &ClusterIdentity, is_stored: bool) -> bool {
-        lock(&self.0).get(&grain.stable_hash()) == Some(&is_stored)
+    pub(crate) fn contains(&self, grain: &ClusterIdentity, version: Option<u64>) -> bool {
+        lock(&self.0).get(&grain.stable_hash()) == Some(&version)
     }
 
-    pub(crate) fn insert(&self, grain: &ClusterIdentity, is_stored: bool) {
+    pub(crate) fn insert(&self, grain: &ClusterIdentity, version: Option<u64>) {
         let mut hashes = lock(&self.0);
         if hashes.len() >= CAPACITY {
             hashes.clear();
         }
-        hashes.insert(grain.stable_hash(), is_stored);
+        hashes.insert(grain.stable_hash(), version);
     }
 
     pub(crate) fn remove(&self, grain: &ClusterIdentity) {

@@ -159,6 +159,11 @@ impl Pipeline {
         self.lock().machine.has_record()
     }
 
+    #[cfg(feature = "serde")]
+    pub(crate) fn stored_version(&self) -> Option<u64> {
+        self.lock().machine.stored_version()
+    }
+
     /// Whether all finished turns have committed or failed for good.
     pub(crate) fn is_settled(&self) -> bool {
         self.lock().machine.is_settled()

@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex};
 use futures_util::future::join_all;
 use gristmill::pubsub::Topic;
 use gristmill::{ClusterContext, GrainRef, Kind, Turn};
-use gristmill_core::transaction::{Due, DueCall};
+use gristmill_core::transaction::{Due, DueCall, NewState, StateChange};
+use gristmill_storage::Commit;
 use gristmill_testkit::World;
 use gristmill_testkit::internal::{Action, Internals as _};
 use prost::Message as _;
@@ -180,6 +181,29 @@ fn hook_that_failed_is_not_repeated_after_a_deletion() {
         wake_late(device.as_ref()).await;
         sleep(SECOND).await;
         assert!(!has_record(world, "device").await);
+    });
+}
+
+#[test]
+fn hook_that_failed_is_not_repeated_after_a_change() {
+    run(async |world| {
+        let Setup { device, script, .. } = start(world, Work::Nothing, Work::Nothing).await;
+        device.note("old".into()).await.unwrap();
+        script.lock().unwrap().on_activate = Work::Fail;
+        device.as_ref().deactivate().await.unwrap();
+        device.note("new".into()).await.unwrap_err();
+
+        // As if the grain had run and ended on another member.
+        let database = world.database().unwrap();
+        let grain = device.as_ref().identity();
+        let version = async || database.load(grain).await.unwrap().map(|record| record.version);
+        let change = StateChange { grain: grain.clone(), old: version().await, new: NewState::Version(1) };
+        database.commit(&Commit::new(Some(change), Vec::new())).await.unwrap();
+
+        script.lock().unwrap().on_activate = Work::Log;
+        wake_late(device.as_ref()).await;
+        sleep(SECOND).await;
+        assert_eq!(version().await, Some(1));
     });
 }
 

@@ -46,7 +46,7 @@ impl Changes {
             }
             if definition.on_activate.is_some() && !self.activation.must_not_create() {
                 // In advance, because a timeout drops the hook.
-                node.failed_starts.insert(grain, self.has_stored_state());
+                node.failed_starts.insert(grain, self.stored_version());
             }
             return definition.view(context, driver).map(Some);
         }
@@ -55,7 +55,7 @@ impl Changes {
         // No late message reaches a local grain.
         let starts_at_once = node.config.hosting.is_local(&grain.kind)
             || node.singletons.contains(grain)
-            || node.failed_starts.contains(grain, self.has_stored_state());
+            || node.failed_starts.contains(grain, self.stored_version());
         let is_postponed = !starts_at_once && driver.pipeline.postpone_start();
         if is_postponed {
             return Ok(None);
@@ -64,8 +64,8 @@ impl Changes {
         Ok(Some(view))
     }
 
-    fn has_stored_state(&self) -> bool {
-        self.activation.definition.format.is_some() && self.activation.driver.pipeline.has_record()
+    fn stored_version(&self) -> Option<u64> {
+        self.activation.driver.pipeline.stored_version().filter(|_| self.activation.definition.format.is_some())
     }
 
     #[cold]
