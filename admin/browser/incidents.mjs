@@ -5,6 +5,7 @@ import assert from 'node:assert/strict';
 
 import { backlogAndStuckMethod, refusedAndFailingCalls } from './incidents/calls.mjs';
 import { customerData, hotGrainAndPanics } from './incidents/grains.mjs';
+import { sleepingJob } from './incidents/jobs.mjs';
 import { databaseOutage, lostReplica } from './incidents/outages.mjs';
 import { everyPage } from './incidents/pages.mjs';
 import { stuckSubscriber } from './incidents/topics.mjs';
@@ -21,6 +22,7 @@ await run('the test of the incidents', async () => {
     stuckSubscriber,
     hotGrainAndPanics,
     customerData,
+    sleepingJob,
     everyPage,
     databaseOutage: withPostgres(databaseOutage),
     lostReplicaWithWitness: withPostgres(lostReplica),

@@ -78,7 +78,7 @@ export async function onCall(node, options) {
     await page.fill('#confirm-reason', reason);
     await click(label, page.locator('#confirm'));
     await page.locator('#confirm').waitFor({ state: 'hidden' });
-    await shows('#outcome', /Retried|Discarded|Erased/);
+    await shows('#outcome', /Retried|Discarded|Erased|Ended/);
   }
 
   /** The event log has the command with its user and its reason. */

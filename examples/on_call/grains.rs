@@ -54,6 +54,10 @@ impl Account {
         turn.publish(&RETURNS, &order);
     }
 
+    pub(crate) fn request_refund(&mut self, turn: &Turn<Self>, cents: i64) {
+        turn.send(turn.me().refund(cents));
+    }
+
     pub(crate) fn balance(&self, version: &Version) -> i64 {
         assert!(*version != Version::Panics, "no exchange rate for EUR");
         self.cents
@@ -61,6 +65,12 @@ impl Account {
 
     fn charge_fee(&mut self, turn: &Turn<Self>, cents: i64) {
         book(self, turn, "monthly fee".into(), -cents);
+    }
+
+    async fn refund(job: &Job<Self>, cents: i64) {
+        job.update("announce", |account, turn| book(account, turn, "refund requested".into(), 0)).await;
+        job.sleep("holding period", Duration::from_secs(14 * 24 * 60 * 60)).await;
+        job.update("pay out", move |account, turn| book(account, turn, "refund paid".into(), cents)).await;
     }
 
     async fn insure(job: &Job<Self>, order: u64) {

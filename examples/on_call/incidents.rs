@@ -13,7 +13,7 @@ use crate::grains::{
 };
 
 const COMMANDS: &str = "pay COUNT, revenue, carrier down|up, ship COUNT, parcels, return COUNT, pickups, print COUNT, \
-                        sale on|off, export, open NAME";
+                        sale on|off, export, open NAME, refund NAME";
 const PRODUCTS: [&str; 5] = ["teapot", "kettle", "sencha", "assam", "rooibos"];
 const CUSTOMERS: u64 = 40;
 /// A change can send at most this many durable calls.
@@ -51,6 +51,7 @@ impl Incidents {
                     customer(context, order).order_parcel(1000 + order).await?;
                 }
             }
+            ("refund", name) => AccountClient::new(context, name).request_refund(1250).await?,
             ("parcels", "") => return Ok(format!("{} booked", carrier.parcels().await?)),
             ("return", count) => {
                 courier.start().await?;

@@ -16,6 +16,7 @@
 //! | --- | --- | --- |
 //! | dead letters | `pay 140`, while the members run with `VERSION=1.1` | replace them with 1.0, then retry the calls; `revenue` counts the payments |
 //! | failing calls and jobs | `carrier down`, then `ship 3` | `carrier up`, then retry them; `parcels` counts the bookings |
+//! | a job sleeps for too long | `refund bob` | look at the job of `account/bob`, and end its sleep |
 //! | a stuck subscriber | `return 501` | discard the first message; `pickups` counts the others |
 //! | a backlog | `print 5000` | wait, or discard the calls |
 //! | a hot grain | `sale on` | `sale off` |
