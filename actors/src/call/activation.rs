@@ -253,6 +253,11 @@ impl Envelope {
         self.purpose() == Some(Purpose::Hint)
     }
 
+    /// Whether it starts the grain for a reader that must not create it.
+    pub(crate) fn starts_without_creating(&self) -> bool {
+        self.is_hint() && self.origin.metadata.must_not_create()
+    }
+
     /// Whether this is the placeholder of a typed timer.
     #[inline]
     pub(crate) fn is_tick(&self) -> bool {

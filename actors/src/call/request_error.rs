@@ -137,13 +137,9 @@ impl RequestError {
     /// Why a deletion interrupts a stream. Other nodes recognise this text, so it must not change.
     pub(crate) const DELETED: &str = "the grain of this stream was deleted";
 
-    /// Whether a stream was interrupted, or cannot be reopened yet, because its grain was deleted.
+    /// Whether a stream was interrupted because its grain was deleted.
     pub(crate) fn is_deletion(&self) -> bool {
-        match self {
-            Self::Rejected(error) => error.message == Self::DELETED,
-            Self::StreamInterrupted { detail } => detail.contains(Self::DELETED),
-            _ => false,
-        }
+        matches!(self, Self::StreamInterrupted { detail } if detail == Self::DELETED)
     }
 
     /// Returns whether the grain may have handled the message. If not, retrying is safe.

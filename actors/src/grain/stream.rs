@@ -338,7 +338,6 @@ impl GrainContext {
     }
 
     /// Makes [`deleted`] the error with which the end of the activation answers the readers of its streams.
-    #[cfg(feature = "serde")]
     pub(super) fn mark_streams_deleted(&self) {
         for inbox in self.stream_inboxes() {
             lock(&inbox).is_deleted = true;
@@ -385,7 +384,7 @@ impl GrainContext {
 }
 
 /// Tells a reader to reopen its stream without creating the grain.
-pub(super) fn deleted() -> GrainError {
+fn deleted() -> GrainError {
     GrainError::new(ErrorCode::Aborted, RequestError::DELETED)
 }
 

@@ -200,7 +200,14 @@ async fn a_reconnection_does_not_undo_a_deletion() {
     context.grain(("visited", "a")).delete().await.unwrap();
     let mut events = Events(send(&router, reconnection(), "").await.into_body().into_data_stream());
     assert_eq!(events.next().await.unwrap(), "retry: 1000\nid: stored\n\n");
+    assert_eq!(events.next().await.unwrap(), "data: 1\n\n");
+    assert_eq!(context.find_all::<VisitedClient>().count().await, Ok(0));
+
+    // A new reader creates the grain, which interrupts the stream.
+    let mut new = Events(send(&router, get(path), "").await.into_body().into_data_stream());
+    assert_eq!(new.next().await.unwrap(), "retry: 1000\nid: stored\n\n");
     assert!(events.next().await.unwrap().starts_with("event: failure\nid: stored\n"));
+    assert_eq!(context.find_all::<VisitedClient>().count().await, Ok(1));
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use gristmill_core::placement::deactivation::{Cause, Start};
 
 use super::Cell;
 use crate::call::Envelope;
@@ -48,16 +49,29 @@ impl Cell {
 
     /// Puts a message back, and runs `on_activate`. After a failure, the queued messages go to the next activation.
     pub(super) async fn start_before(&self, driver: &Arc<Driver>, message: &Envelope) {
-        if !(message.is_hint() && message.origin.metadata.must_not_create()) {
-            driver.readers.creation.allow();
+        let creation = &driver.readers.creation;
+        if !message.starts_without_creating() {
+            creation.allow();
         }
-        driver.pipeline.require_start();
         self.requeue_first(message);
+        // The state of such an activation is not the stored one, so no other caller may see it.
+        if !creation.is_prevented() && self.start(driver).await {
+            return;
+        }
+        if creation.is_prevented() {
+            self.context.mark_streams_deleted();
+            self.end_with(Cause::Deleted, Start::Deferred);
+        }
+        driver.close();
+    }
+
+    /// Returns whether `on_activate` has succeeded.
+    async fn start(&self, driver: &Driver) -> bool {
+        driver.pipeline.require_start();
         self.context.change_phase(ACTIVE, ACTIVATING);
         // The state is in the driver, so the new value is no different from the one that the task has.
-        if !matches!(self.make_grain().await, Ok(Ok(_))) {
-            driver.close();
-        }
+        let has_started = matches!(self.make_grain().await, Ok(Ok(_)));
         self.context.change_phase(ACTIVATING, ACTIVE);
+        has_started
     }
 }

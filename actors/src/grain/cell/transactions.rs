@@ -173,7 +173,9 @@ impl Cell {
     fn handle_tick(&self, placeholder: &Envelope) -> InternalStep {
         let call = if self.deactivate_if_unused() { None } else { self.context.begin_tick(placeholder) };
         self.end_use_if_only_ticks_wait();
-        let Some(call) = call else {
+        // The effects of the tick would be dropped, so it might never stop its timer.
+        let stores_nothing = self.context.known_driver().is_some_and(|driver| driver.readers.creation.is_prevented());
+        let Some(call) = call.filter(|_| !stores_nothing) else {
             self.take_caller().reply.answer(Reply::empty());
             return InternalStep::Done;
         };

@@ -15,7 +15,7 @@ enum Stage {
     Unwanted = 1,
     /// There was another caller. This is final.
     Allowed,
-    /// The activation ends, because it was about to create the grain. This is final.
+    /// It was about to create the grain. It now stores nothing, and ends before another caller's turn. This is final.
     Prevented,
 }
 

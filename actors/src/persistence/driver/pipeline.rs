@@ -357,6 +357,14 @@ impl Pipeline {
         inner.startup == Startup::Postponed
     }
 
+    /// Postpones hooks that have run, because their effects were [dropped](super::creation).
+    #[cfg(feature = "serde")]
+    pub(crate) fn postpone_start_again(&self) {
+        let mut inner = self.lock();
+        inner.startup = Startup::Postponed;
+        self.update_mirrors(&inner);
+    }
+
     /// Sets the state that the grain has loaded.
     #[cfg(feature = "serde")]
     pub(crate) fn set_snapshot(&self, loaded: Snapshot) {

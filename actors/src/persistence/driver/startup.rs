@@ -25,6 +25,10 @@ impl Driver {
         {
             return Some(false);
         }
+        let is_for_readers = || message.origin.metadata.is_implicit() || message.starts_without_creating();
+        if self.readers.creation.is_prevented() && is_for_readers() {
+            return Some(false);
+        }
         let Some(reserved) = message.reserved() else { return Some(!message.is_reserved()) };
         Some(match reserved {
             Reserved::Keyed | Reserved::Atomic | Reserved::Start => true,

@@ -1,11 +1,8 @@
 //! Opens a stream again after each transient failure. This happens in the task that pulls, so it does not depend on the
 //! reader being polled.
 
-use std::mem::replace;
-
 use gristmill_core::departure::Activity;
 use gristmill_core::stream::FollowerBackoff;
-use gristmill_messages::logging;
 use tokio::time::{Instant, timeout};
 
 use super::puller::{Pulled, Puller, Reader, interrupted, result_of};
@@ -40,10 +37,14 @@ impl Follower {
             let opened = Instant::now();
             puller.is_followed = true;
             let last = puller.pull_until_last(&reader).await;
-            if puller.reopen_without_creating || matches!(last.as_deref(), Some(Err(error)) if error.is_deletion()) {
+            let is_deleted = matches!(last.as_deref(), Some(Err(error)) if error.is_deletion());
+            if puller.reopen_without_creating || is_deleted {
                 self.grain.metadata.forbid_creation();
             }
             self.backoff.interrupted(opened.elapsed());
+            if is_deleted {
+                self.backoff.yield_to_callers();
+            }
             let (continues, ()) = tokio::join!(biased; pass_last(last, &reader), Box::pin(puller.close()));
             // It counts towards the limit of streams.
             drop(puller);
@@ -65,17 +66,10 @@ impl Follower {
 
     /// Each attempt is a call, with its own deadline and retries.
     async fn reopen(&mut self) -> Result<Puller, RequestError> {
-        let mut is_deletion_logged = false;
         loop {
             self.back_off().await;
             let node = self.grain.cluster.current_node();
             match node.departure.during(Activity::Streams, Puller::open(&self.grain, &*self.message)).await {
-                Some(Err(error)) if error.is_deletion() => {
-                    if !replace(&mut is_deletion_logged, true) {
-                        let identity = &self.grain.identity;
-                        logging::info!(%identity, "a followed grain was deleted; its stream waits until it is created");
-                    }
-                }
                 Some(Err(error)) if is_transient(&error) => {
                     let identity = &self.grain.identity;
                     let method = self.message.name();

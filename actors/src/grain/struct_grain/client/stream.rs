@@ -57,7 +57,7 @@ impl<T, E> StreamRequest<T, E> {
     /// as a refusal or a denial. It keeps trying, and logs warnings, while no member has the kind or the method, as in
     /// a rolling upgrade.
     ///
-    /// It does not recreate a deleted grain. If a hook would, it keeps trying until another call has created the grain.
+    /// It continues after a deletion, but does not create the grain again: what its hooks change stays in memory.
     #[doc(alias("reconnect", "reopen", "resubscribe"))]
     pub fn follow(self) -> Self {
         Self { on_interruption: OnInterruption::Reopen, ..self }

@@ -100,6 +100,9 @@ impl Changes {
         snapshot: &'a mut Option<Snapshot>,
     ) -> Result<Dispatch<'a>, GrainError> {
         let Activation { definition, context, driver, view, .. } = &*self.activation;
+        if driver.readers.creation.is_prevented() && !call.envelope().origin.metadata.is_implicit() {
+            return self.receive_while_postponed(&call).map(Dispatch::Done);
+        }
         let (method, view) = match (definition.find(call.envelope()), view.get().map(Box::as_ref), &self.jobs) {
             (Some(method), Some(view), _) => (method, view),
             (None, Some(view), Some(jobs)) if call.name() == Reserved::Job.name() => {
@@ -187,12 +190,11 @@ impl Changes {
     ) -> Result<(), GrainError> {
         let Activation { driver, context, .. } = &*self.activation;
         self.activation.note_change(&*state);
-        let stores_nothing = is_implicit && self.has_nothing_to_store(is_write_behind, current, &*state);
         if !is_implicit {
             driver.readers.creation.allow();
-        } else if !stores_nothing && self.activation.prevent_creation() {
-            return Ok(());
         }
+        let stores_nothing = is_implicit
+            && (self.has_nothing_to_store(is_write_behind, current, &*state) || self.activation.prevent_creation());
         if is_write_behind
             && !stores_nothing
             && let Some(flusher) = driver.flusher()

@@ -1,6 +1,8 @@
 //! Keeps the readers of a deleted grain from creating it again through a hook, a tick or a presence call.
+//!
+//! Such a change keeps its state in memory, and loses its other effects. From then on, the activation serves only
+//! those readers. Its start counts as postponed again, so the cell ends it before any other caller's turn.
 
-use gristmill_core::placement::deactivation::{Cause, Start};
 use gristmill_core::stream::Pull;
 use gristmill_core::transaction::Entry;
 use gristmill_core::transaction::keys::Table;
@@ -8,7 +10,6 @@ use gristmill_messages::Payload;
 use gristmill_storage::StorageError;
 
 use crate::call::{Envelope, ErrorCode, GrainError, Reply, Reserved};
-use crate::grain::stream::deleted;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::persistence::OpenTurn;
 use crate::runtime::clock::wall_clock;
@@ -41,13 +42,10 @@ impl Activation {
         self.needs_record(read) && !awaits_flush() && !self.driver.pipeline.has_record()
     }
 
-    /// The answer to a read after [`prevent_creation`](Self::prevent_creation), unless a retry would create the grain.
+    /// Whether the activation has refused to start for this read, which then fails with [`not_found`].
     #[inline]
-    pub(super) fn error_of_prevented_creation(&self, read: &Envelope) -> Option<GrainError> {
-        if self.may_create(read) || !self.driver.readers.creation.is_prevented() {
-            return None;
-        }
-        Some(if self.needs_record(read) { not_found() } else { deleted() })
+    pub(super) fn has_refused_to_start_for(&self, read: &Envelope) -> bool {
+        self.needs_record(read) && self.driver.readers.creation.is_prevented()
     }
 
     /// A grain may read itself before its first commit.
@@ -65,7 +63,7 @@ impl Activation {
             && !pipeline.has_record()
     }
 
-    /// Counts a stored call that is due as a caller. Readers could otherwise end each activation before it runs.
+    /// Counts a stored call that is due as a caller. Readers could otherwise reach each activation before it does.
     /// A wake does not count, because it can arrive after the deletion of its call.
     pub(super) async fn allow_creation_if_called(&self) -> Result<(), StorageError> {
         let ranges = [Table::Inbox, Table::Schedule].map(|table| table.of_grain(self.context.identity()));
@@ -80,20 +78,17 @@ impl Activation {
         Ok(())
     }
 
-    /// Undoes the running turn and ends the activation, if it [must not create](Self::must_not_create) its grain.
+    /// Drops the effects of the running turn, if the activation [must not create](Self::must_not_create) its grain.
     /// Returns whether it has.
     #[cold]
     pub(super) fn prevent_creation(&self) -> bool {
-        if !self.must_not_create() || !self.driver.readers.creation.prevent() {
-            return false;
+        let creation = &self.driver.readers.creation;
+        let is_prevented = creation.is_prevented() || self.must_not_create() && creation.prevent();
+        if is_prevented {
+            drop(self.driver.pipeline.turn(std::mem::take::<OpenTurn>));
+            self.driver.pipeline.postpone_start_again();
         }
-        drop(self.driver.pipeline.turn(std::mem::take::<OpenTurn>));
-        self.context.mark_streams_deleted();
-        if let Some(handle) = self.context.cluster.activation_handle(self.context.activation) {
-            handle.end(Cause::Deleted, Start::Deferred);
-        }
-        self.driver.close();
-        true
+        is_prevented
     }
 }
 

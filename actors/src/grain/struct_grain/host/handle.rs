@@ -192,6 +192,11 @@ impl StructHandle {
             creation.mark_unwanted();
         } else if !envelope.origin.metadata.is_own() {
             creation.allow();
+            if creation.is_prevented() {
+                // This ends the activation, so that the retry reaches the next one.
+                self.activation.driver.request_start();
+                return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
+            }
         }
         if !self.activation.view.initialized() {
             if self.activation.definition.has_hooks() {
@@ -210,7 +215,7 @@ impl StructHandle {
         if self.activation.has_queued_start.swap(true, Ordering::Relaxed) {
             return;
         }
-        // Only a hook that was postponed can be undone without failing the other callers.
+        // Only a start that was postponed can be refused without failing the other callers.
         let mut start = Envelope::start();
         start.origin.metadata.forbid_creation();
         // It is rejected only if the activation is ending.

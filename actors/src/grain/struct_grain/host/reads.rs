@@ -4,7 +4,7 @@
 //! the activation, the lease or a commit, gets a task. That task ends when the caller has gone, the deadline has passed
 //! or the activation has ended.
 
-use std::future::{pending, poll_fn};
+use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::sync::Arc;
@@ -23,6 +23,7 @@ use super::creation::not_found;
 use super::presence;
 use crate::call::outcome::Outcome;
 use crate::call::queued_read::{QueuedRead, Reads};
+use crate::call::storage_error::read_error;
 use crate::call::trace::{Relation, Side};
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Refused, Running};
 use crate::grain::stream::Outlet;
@@ -208,12 +209,11 @@ impl Activation {
             let opened = opening.start(&self.context, serve);
             return Ok(if self.definition.has_hooks() { self.announce_record(opened) } else { opened });
         }
-        let opened = presence::start_tracked(opening, &self.context, presences, serve).await;
-        if self.driver.readers.creation.is_prevented() {
-            // The end of the activation answers the reader, which does not count as an error of the method.
-            return pending().await;
+        if self.must_not_create() {
+            self.allow_creation_if_called().await.map_err(read_error)?;
         }
-        opened.map(|opened| self.announce_record(opened))
+        let opened = presence::start_tracked(opening, &self.context, presences, serve).await?;
+        Ok(self.announce_record(opened))
     }
 
     /// Runs the code of a method in the context of its call, and catches its panics.
@@ -305,13 +305,13 @@ impl InFlight {
     }
 
     fn end(self, mut envelope: Envelope, ended: Result<Answer, Failure>) {
-        let prevented = self.0.error_of_prevented_creation(&envelope);
+        let is_missing = self.0.has_refused_to_start_for(&envelope);
         // The caller's next read must find the capacity.
         drop(self);
-        match (prevented, ended) {
-            (Some(error), _) => envelope.reply.take().answer(Err(error)),
-            (None, Ok(answer)) => envelope.reply.take().answer(answer),
-            (None, Err(failure)) => envelope.reply.take().fail(failure),
+        match ended {
+            _ if is_missing => envelope.reply.take().answer(Err(not_found())),
+            Ok(answer) => envelope.reply.take().answer(answer),
+            Err(failure) => envelope.reply.take().fail(failure),
         }
     }
 }

@@ -95,8 +95,9 @@ async fn assert_ends(edits: ReplyStream<u32>, name: &str) {
     assert!(items.last().is_some_and(is_not_found), "{name}: {items:?}");
 }
 
-/// The follower stores nothing of its deleted grain, and continues once that is edited.
-async fn assert_waits(world: &World, page: &PageClient, mut edits: ReplyStream<u32>) {
+/// The follower sees the new state of its deleted grain, stores nothing of it, and sees later edits.
+async fn assert_stays_deleted(world: &World, page: &PageClient, mut edits: ReplyStream<u32>) {
+    await_item(&mut edits, 0).await;
     let read = async {
         while let Some(item) = edits.next().await {
             item.unwrap();
@@ -119,12 +120,12 @@ fn follower_from_before_the_first_write_recreates_nothing() {
         await_item(&mut edits, 1).await;
         sleep(SECOND / 10).await;
         page.as_ref().delete().await.unwrap();
-        assert_waits(world, &page, edits).await;
+        assert_stays_deleted(world, &page, edits).await;
     });
 }
 
 #[test]
-fn follower_waits_instead_of_recreating_its_grain() {
+fn follower_continues_without_recreating_its_grain() {
     run(async |world, context| {
         for name in WRITERS {
             let (page, mut edits) = follow(context, name).await;
@@ -134,12 +135,45 @@ fn follower_waits_instead_of_recreating_its_grain() {
             await_item(&mut edits, 2).await;
 
             page.as_ref().delete().await.unwrap();
-            assert_waits(world, &page, edits).await;
+            assert_stays_deleted(world, &page, edits).await;
             page.as_ref().delete().await.unwrap();
         }
         world.settle().await;
         assert_eq!(traces_of(world, "page"), [""; 0]);
         assert_eq!(AdminApi::new(world).get("cluster").await["problems"].to_string(), "[]");
+    });
+}
+
+#[test]
+fn no_other_caller_sees_what_a_follower_has_not_stored() {
+    for creator in ["read", "change", "one-way", "key", "atomic"] {
+        run(async |world, context| {
+            let (page, mut edits) = follow(context, "state").await;
+            page.as_ref().delete().await.unwrap();
+            await_item(&mut edits, 0).await;
+            match creator {
+                "read" => drop(page.writes().await.unwrap()),
+                "change" => page.edit().await.unwrap(),
+                "one-way" => page.edit().one_way().await.unwrap(),
+                "key" => page.edit().once("key").await.unwrap(),
+                _ => drop(context.atomically(vec![page.edit()]).await.unwrap()),
+            }
+            let is_stored = async || !traces_of(world, r#"writes\":1"#).is_empty();
+            eventually(world, 3 * SECOND, "the hook is stored once", is_stored).await;
+            assert_eq!(page.writes().await, Ok(1), "{creator}");
+        });
+    }
+}
+
+#[test]
+fn hook_that_a_follower_has_run_is_repeated_for_a_caller() {
+    run(async |world, context| {
+        let (page, mut edits) = follow(context, "series").await;
+        page.as_ref().delete().await.unwrap();
+        await_item(&mut edits, 0).await;
+        page.edit().await.unwrap();
+        await_item(&mut edits, 1).await;
+        AdminApi::new(world).call("status=scheduled").await;
     });
 }
 
@@ -165,7 +199,7 @@ fn deletion_lasts_if_all_members_crash_after_it() {
         page.as_ref().delete().await.unwrap();
         world.inject(Fault::new(Action::CrashAll, 0, SECOND));
         sleep(MINUTE).await;
-        assert_waits(world, &page, edits).await;
+        assert_stays_deleted(world, &page, edits).await;
     });
 }
 

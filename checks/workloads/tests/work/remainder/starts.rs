@@ -2,7 +2,6 @@
 
 use std::num::NonZeroUsize;
 
-use super::readers::is_not_found;
 use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt as _};
 use gristmill::{CallError, ClusterContext, Kind, Turn, View};
@@ -11,6 +10,7 @@ use gristmill_testkit::internal::{run_once, seeds_or};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
+use super::readers::is_not_found;
 use crate::deletion::traces_of;
 use crate::harness::{SECOND, eventually};
 
@@ -58,8 +58,39 @@ impl Shelf {
         self.names.push(name);
     }
 
+    fn count(&self) -> usize {
+        self.names.len()
+    }
+
     fn order(&mut self, turn: &Turn<Self>, name: String) {
         turn.send(SheetClient::new(turn, name).edit());
+    }
+
+    fn order_board(&mut self, turn: &Turn<Self>) {
+        turn.send(BoardClient::new(turn, "all").edit());
+    }
+}
+
+/// It has no hook, but its presence writes.
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Board {
+    edits: u32,
+    visits: u32,
+}
+
+#[gristmill::grain]
+impl Board {
+    fn edit(&mut self) {
+        self.edits += 1;
+    }
+
+    fn visit(&mut self) {
+        self.visits += 1;
+    }
+
+    fn watch(&self, view: &View<Self>) -> impl Stream<Item = u32> {
+        view.track_presence(view.me().visit(), view.me().visit());
+        view.changes().map(|board| board.edits)
     }
 }
 
@@ -107,7 +138,61 @@ fn followers_do_not_starve_a_durable_call() {
         let _followers = join_all((0..300).map(async |_| sheet.watch().follow().await.unwrap())).await;
         sleep(SECOND).await;
         sheet.as_ref().delete().await.unwrap();
+        sleep(SECOND).await;
         assert_durable_call_runs(world, context).await;
+    });
+}
+
+#[test]
+fn presence_does_not_starve_a_durable_call() {
+    run(&Kind::of::<Board>(), async |world, context| {
+        let board = BoardClient::new(context, "all");
+        let _followers = join_all((0..30).map(async |_| board.watch().follow().await.unwrap())).await;
+        sleep(SECOND).await;
+        board.as_ref().delete().await.unwrap();
+        sleep(SECOND).await;
+        assert_eq!(traces_of(world, "board"), [""; 0]);
+
+        ShelfClient::new(context, "all").order_board().await.unwrap();
+        eventually(world, 3 * SECOND, "the call runs", async || !traces_of(world, r#"edits\":1"#).is_empty()).await;
+    });
+}
+
+#[test]
+fn followers_do_not_starve_a_direct_call() {
+    run(&Kind::of::<Sheet>(), async |world, context| {
+        let follow = async |member: ClusterContext| {
+            let sheet = SheetClient::new(&member, "quick");
+            let mut stream = sheet.watch().follow().await.unwrap();
+            while stream.next().await.is_some() {}
+        };
+        let sheet = SheetClient::new(context, "quick");
+        sheet.edit().await.unwrap();
+        let edit = async {
+            for _ in 0..5 {
+                sleep(3 * SECOND).await;
+                sheet.as_ref().delete().await.unwrap();
+                sleep(3 * SECOND).await;
+                sheet.edit().deadline(SECOND / 10).await.unwrap();
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = join_all((0..30).map(|_| world.spawn_on(0, follow))) => panic!("the followers have ended"),
+            () = edit => {}
+        }
+    });
+}
+
+#[test]
+fn follower_of_a_deleted_grain_runs_its_hook_only_once() {
+    run(&Kind::of::<Sheet>(), async |_, context| {
+        let sheet = SheetClient::new(context, "registers");
+        sheet.edit().await.unwrap();
+        let _follower = sheet.watch().follow().await.unwrap();
+        sheet.as_ref().delete().await.unwrap();
+        sleep(30 * SECOND).await;
+        assert_eq!(ShelfClient::new(context, "all").count().await, Ok(2));
     });
 }
 

@@ -99,7 +99,6 @@ impl Changes {
 
         let result = context.deferring_stop(&view.scope().context, self.run_hook(hook, Payload::default(), view)).await;
         match result {
-            _ if driver.readers.creation.is_prevented() => Err(aborted()),
             // Its callers would otherwise activate and delete it in a loop.
             Ok(()) if driver.pipeline.has_deleted() && !had_record => {
                 Err(GrainError::internal(format_args!("`{}` deletes a grain that has no stored state", hook.name)))
