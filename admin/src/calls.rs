@@ -140,7 +140,7 @@ async fn count_matches(
         for item in page.items {
             let checked = match action {
                 Action::Retry => item.check_retry(),
-                Action::Discard => inspector.check_discard(filter, &item),
+                Action::Discard => item.check_discard(filter),
             };
             matches.add(item, checked);
         }

@@ -12,7 +12,7 @@ use gristmill_messages::ClusterIdentity;
 use gristmill_storage::StorageError;
 use gristmill_storage::internal::{from_hex, hex};
 
-use super::change::{change, check_discard};
+use super::change::change;
 use super::effects::wake;
 use crate::node::context::ClusterContext;
 use crate::runtime::boxed::BoxFuture;
@@ -189,8 +189,7 @@ impl DurableCall {
 
     /// The rule of a [recurring call](crate::Turn::every), as text for people. `None` for its runs and other calls.
     /// [`run_now`](Self::run_now) sends its next run early, and [`remove`](Self::remove) ends the series. While it is
-    /// due or failing, it is the call `+every` of its sender, which can be removed only if the sender's kind has had
-    /// no host for a minute.
+    /// due or failing, it is the call `+every` of its sender, which cannot be removed.
     #[must_use]
     pub fn recurrence(&self) -> Option<&str> {
         self.item.recurrence.as_deref()
@@ -261,8 +260,7 @@ impl DurableCall {
     /// which resumes the jobs of its grain, and a topic's `resume`, `subscribe` and `unsubscribe`.
     pub async fn remove(&self) -> Result<(), StorageError> {
         // The program may be looping over all calls, so this one does not count as selected by its id.
-        let filter = Filter { kind: Some(self.item.grain.kind.clone()), ..Filter::default() };
-        check_discard(&self.cluster, &filter, &self.item).map_err(invalid)?;
+        self.item.check_discard(&Filter::default()).map_err(invalid)?;
         self.execute(Command { calls: vec![Listed::new(&self.entry)], discards: true }).await
     }
 

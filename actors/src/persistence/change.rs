@@ -1,6 +1,6 @@
 //! Carries out an operator's [`Command`].
 
-use gristmill_core::transaction::inspection::{Command, Filter, Item, Refusal};
+use gristmill_core::transaction::inspection::Command;
 use gristmill_core::transaction::{MAX_ROWS, RowChange, Write};
 use gristmill_storage::{Commit, StorageError};
 use prost::Message as _;
@@ -15,11 +15,6 @@ use crate::runtime::clock::wall_clock;
 
 /// The number of conflicts after which a grain counts as too busy to be changed from outside.
 const ATTEMPTS: usize = 3;
-
-/// [`Item::check_discard`], with the hosts that this node knows.
-pub(super) fn check_discard(cluster: &ClusterContext, filter: &Filter, item: &Item) -> Result<(), Refusal> {
-    item.check_discard(filter, !cluster.current_node().view.is_kind_removed(&item.grain.kind))
-}
 
 /// Adds the calls that it changes to `count`. The others have changed since they were listed.
 pub(super) async fn change(cluster: &ClusterContext, command: &Command, count: &mut u64) -> Result<(), StorageError> {

@@ -16,7 +16,7 @@ mod tests;
 
 use std::time::Duration;
 
-use gristmill_core::transaction::inspection::{EndWaitCommand, Filter, Item, ListedStep, Refusal, StepQuery};
+use gristmill_core::transaction::inspection::{EndWaitCommand, ListedStep, StepQuery};
 use gristmill_core::transaction::recovery::RECEIPT;
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::{Order, StorageError};
@@ -27,7 +27,6 @@ pub use self::commands::{CallCommand, Changed};
 pub use self::error::InspectError;
 pub use self::grain::{CollectionData, GrainData, GrainQuery, RowData};
 pub use self::list::{CallPage, CallQuery};
-use super::change::check_discard;
 use crate::call::ErrorCode;
 use crate::call::request_error::RequestError;
 use crate::call::reserved::{SWEEPER_KIND, is_reserved_kind};
@@ -128,11 +127,6 @@ impl Inspector {
     /// Retries or discards the next calls and jobs that match.
     pub async fn change_calls(&self, command: CallCommand) -> Result<Changed, InspectError> {
         Ok(self.ask(Body::Command(command)).await?.changed.unwrap_or_default())
-    }
-
-    /// Checks that a command with this filter would discard one of its matches.
-    pub fn check_discard(&self, filter: &Filter, item: &Item) -> Result<(), Refusal> {
-        check_discard(&self.0, filter, item)
     }
 
     /// Returns some records of a job, in order.

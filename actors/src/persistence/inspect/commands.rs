@@ -17,7 +17,7 @@ use super::list::{Match, search};
 use super::remarks;
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
-use crate::persistence::change::{change, check_discard};
+use crate::persistence::change::change;
 use crate::runtime::clock::wall_clock;
 
 /// The number of calls and jobs that one request changes.
@@ -92,7 +92,7 @@ impl CallCommand {
         let deadline = Instant::now() + BATCH_TIMEOUT;
         let (matches, next) = search(storage, &self.filter, self.after.clone(), BATCH).await?;
         let mut all = Changed { next, ..Changed::default() };
-        let mut matches = self.permitted(cluster, matches, &mut all);
+        let mut matches = self.permitted(matches, &mut all);
 
         // Dead letters are stored by id. Sorting restores their order as far as their times tell it.
         matches.sort_by_cached_key(|it| (it.entry.holder().map(|grain| (grain.kind, grain.identity)), it.item.sent));
@@ -107,14 +107,10 @@ impl CallCommand {
     }
 
     /// Skips the matches for which the command would strand work.
-    fn permitted(&self, cluster: &ClusterContext, matches: Vec<Match>, changed: &mut Changed) -> Vec<Match> {
+    fn permitted(&self, matches: Vec<Match>, changed: &mut Changed) -> Vec<Match> {
         let mut permitted = Vec::new();
         for found in matches {
-            let checked = if self.discards {
-                check_discard(cluster, &self.filter, &found.item)
-            } else {
-                found.item.check_retry()
-            };
+            let checked = if self.discards { found.item.check_discard(&self.filter) } else { found.item.check_retry() };
             match checked {
                 Ok(()) => permitted.push(found),
                 Err(refusal) => {

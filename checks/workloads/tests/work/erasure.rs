@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use gristmill::durable::{DurableCallStatus, Job, Recurrence};
+use gristmill::durable::{Job, Recurrence};
 use gristmill::monitoring::{Erasure, ErasureError};
 use gristmill::pubsub::Topic;
 use gristmill::query::Index;
@@ -61,10 +61,6 @@ impl Doc {
     #[allow(deprecated)] // reminders
     async fn remind(&mut self, turn: &Turn<Self>) {
         turn.remind_every("edit", DAY).await.unwrap();
-    }
-
-    fn edit_daily(&mut self, turn: &Turn<Self>) {
-        turn.every(DAY).send(turn.me().edit());
     }
 
     fn listen(&mut self, turn: &Turn<Self>) {
@@ -336,13 +332,13 @@ fn misspelled_kind_is_reported() {
 }
 
 #[test]
-fn new_node_takes_no_kind_for_removed() {
+fn new_node_treats_no_kind_as_removed() {
     run_once(World::builder(), 0, async |world| {
         world.next_version(kinds());
         let context = world.start(1, [Kind::of::<Office>()]).await;
         deploy(world, Action::UpgradeAll).await;
         create(&context, 1).await;
-        doc(&context, "acme2", 0).edit_daily().await.unwrap();
+        doc(&context, "acme2", 0).edit().await.unwrap();
         deploy(world, Action::RollbackAll).await;
         world.inject(Fault::new(Action::Restart, 0, SECOND));
         world.await_recovery().await;
@@ -350,15 +346,5 @@ fn new_node_takes_no_kind_for_removed() {
         let traces = traces_of(world, "acme2").len();
         world.spawn_on(0, async |member| erasure(&member).run().await).await.unwrap().unwrap();
         assert_eq!(traces_of(world, "acme2").len(), traces, "the other tenant keeps its index entry");
-
-        world.jump(DAY + MINUTE);
-        let discard = async |member: ClusterContext| {
-            let page = member.durable_calls(DurableCallStatus::Waiting).page(10).await.unwrap();
-            page.calls[0].remove().await.is_ok()
-        };
-        sleep(3 * SECOND).await;
-        assert!(!world.spawn_on(0, discard).await.unwrap());
-        sleep(MINUTE).await;
-        assert!(world.spawn_on(0, discard).await.unwrap());
     });
 }

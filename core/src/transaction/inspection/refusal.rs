@@ -26,17 +26,16 @@ pub enum Refusal {
 }
 
 impl Item {
-    /// Checks that no other work depends on this call, which `filter` has selected. `has_host` tells whether its kind
-    /// has a host, or one that may be restarting.
+    /// Checks that no other work depends on this call, which `filter` has selected.
     ///
     /// # Errors
     /// The call must be kept.
-    pub fn check_discard(&self, filter: &Filter, has_host: bool) -> Result<(), Refusal> {
+    pub fn check_discard(&self, filter: &Filter) -> Result<(), Refusal> {
         if self.method == JOB {
             return Err(Refusal::ResumesJobs);
         }
         // A series is due or failing for a moment, in which a command that clears a backlog must not end it.
-        let is_intended = filter.id.is_some() || filter.method.is_some() || filter.kind.is_some() && !has_host;
+        let is_intended = filter.id.is_some() || filter.method.is_some();
         if self.method == SERIES && self.status() != Status::Refused && !is_intended {
             return Err(Refusal::ContinuesSeries);
         }

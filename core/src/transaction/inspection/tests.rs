@@ -249,9 +249,8 @@ fn commands_that_would_strand_work_are_refused() {
             Item::of_entry(&entry, NOW)
         })
     };
-    let may_discard = |kind, method, deaths| {
-        items(kind, method, deaths).map(|item| item.check_discard(&Filter::default(), true).is_ok())
-    };
+    let may_discard =
+        |kind, method, deaths| items(kind, method, deaths).map(|item| item.check_discard(&Filter::default()).is_ok());
     let may_retry = |kind, method| items(kind, method, 0).map(|item| item.check_retry().is_ok());
 
     let topic = "gristmill/topic";

@@ -75,15 +75,14 @@ fn discard_of_failing_calls_spares_the_series() {
         Item::of_entry(&Entry { key, call: StoredCall { failures, ..series() }, has_marker: false }, 0)
     };
     assert_eq!(item(0).grain, grain("bob"));
-    assert_eq!(item(0).check_discard(&Filter::default(), true), Ok(()));
+    assert_eq!(item(0).check_discard(&Filter::default()), Ok(()));
     assert_eq!(item(1).grain, grain("alice"));
-    assert_eq!(item(1).check_discard(&Filter::default(), true), Err(Refusal::ContinuesSeries));
+    assert_eq!(item(1).check_discard(&Filter::default()), Err(Refusal::ContinuesSeries));
 
-    let may_discard = |filter| [true, false].map(|has_host| item(1).check_discard(&filter, has_host).is_ok());
-    assert_eq!(may_discard(Filter::default()), [false, false]);
-    assert_eq!(may_discard(Filter { kind: Some(item(1).grain.kind), ..Filter::default() }), [false, true]);
-    assert_eq!(may_discard(Filter { method: Some(item(1).method), ..Filter::default() }), [true, true]);
-    assert_eq!(may_discard(Filter { id: Some(item(1).id), ..Filter::default() }), [true, true]);
+    let may_discard = |filter| item(1).check_discard(&filter).is_ok();
+    assert!(!may_discard(Filter { kind: Some(item(1).grain.kind), ..Filter::default() }));
+    assert!(may_discard(Filter { method: Some(item(1).method), ..Filter::default() }));
+    assert!(may_discard(Filter { id: Some(item(1).id), ..Filter::default() }));
 }
 
 #[test]
