@@ -99,7 +99,7 @@ pub mod membership {
 pub mod monitoring {
     pub use crate::call::trace::Propagator;
     pub use crate::node::context::Unhealthy;
-    pub use crate::system::admin::erasure::{Erasure, ErasureCounts, ErasureError, ErasureKinds};
+    pub use crate::system::admin::erasure::{Erasure, ErasureBuilder, ErasureCounts, ErasureError};
     pub use crate::system::admin::health::Health;
     pub use crate::system::admin::operator::{DrainPlan, Operator, OperatorError, Returned};
     pub use crate::telemetry::event::{ClusterEvent, EventStream, Operation, TopologyApplyError, TopologyPart};

@@ -4,6 +4,7 @@ pub(crate) mod answers;
 mod backend;
 mod calls;
 mod change;
+pub(crate) mod cleanup;
 mod delete;
 mod driver;
 pub(crate) mod effects;

@@ -61,7 +61,7 @@ function kindPane({ kind: name }) {
   const outcomes = Object.entries(kind.outcomes).map(([outcome, share]) => [capital(spaced(outcome)), percent(share)]);
   const figure = (type, label, value) => tag('div.large', tag('p', dim(label), ' ', value), chart(kind, type, 'pane'));
   return [
-    kindFacts(kind, { 'Job steps/s': kind.steps > 0 && rounded(kind.steps) }),
+    kindFacts(kind, { 'Job steps/s': kind.job_steps > 0 && rounded(kind.job_steps) }),
     part('Methods', kind.methods?.length > 0 ? plainTable('methods', kind.methods, METHOD_COLUMNS, it => it.name, 10)
       : tag('p.dim', 'None has run in the last few seconds.')),
     stored,

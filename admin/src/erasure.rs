@@ -1,6 +1,5 @@
 //! The command that erases all grains of some kinds, or those of one tenant.
 
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::body::Bytes;
@@ -9,6 +8,7 @@ use axum::{Extension, Json};
 use gristmill::Operator;
 use gristmill::monitoring::{Erasure, ErasureCounts, ErasureError};
 use serde_json::json;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::access::User;
@@ -21,7 +21,7 @@ use crate::state::SharedState;
 /// How long a dry run counts. The command-line interface waits for twice as long.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A guess of the number of grains that are deleted per second.
+/// An estimate of the number of grains that are deleted per second.
 const GRAINS_PER_SECOND: u64 = 500;
 
 const EFFECTS: &str = "Their pending calls and jobs end, and send their fallbacks. This cannot be undone. It does not \
@@ -31,13 +31,10 @@ const EFFECTS: &str = "Their pending calls and jobs end, and send their fallback
 type Scope = Parameters<Vec<(String, String)>>;
 
 pub(crate) async fn plan(state: SharedState, scope: Scope) -> CommandResult {
-    let latest = Arc::new(Mutex::new(ErasureCounts::default()));
-    let observed = Arc::clone(&latest);
-    let erasure = erasure(&state.context()?.operator(""), scope)?
-        .on_progress(move |counts| observed.lock().unwrap_or_else(PoisonError::into_inner).clone_from(counts));
+    let (erasure, latest) = observed(erasure(&state.context()?.operator(""), scope)?);
     let complete = timeout(COUNT_TIMEOUT, erasure.dry_run()).await.ok().transpose()?;
     let is_partial = complete.is_none();
-    let counts = complete.unwrap_or_else(|| latest.lock().unwrap_or_else(PoisonError::into_inner).clone());
+    let counts = complete.unwrap_or_else(|| latest.borrow().clone());
 
     let text = if is_partial {
         format!("Erasing {erasure} deletes at least {}; the count is incomplete. {EFFECTS}", describe(&counts))
@@ -50,6 +47,7 @@ pub(crate) async fn plan(state: SharedState, scope: Scope) -> CommandResult {
         "seconds": 1 + counts.total_grains() / GRAINS_PER_SECOND,
         "grains": counts.grains,
         "scheduled_calls": counts.scheduled_calls,
+        "unknown_kinds": counts.unknown_kinds,
         "is_partial": is_partial,
     })))
 }
@@ -57,16 +55,22 @@ pub(crate) async fn plan(state: SharedState, scope: Scope) -> CommandResult {
 pub(crate) async fn execute(state: SharedState, user: Extension<User>, scope: Scope, body: Bytes) -> CommandResult {
     user.check_data_access()?;
     let options = CommandOptions::parse(&body)?;
-    let erasure = erasure(&state.context()?.operator(&user.name).reason(options.why), scope)?;
+    let (erasure, latest) = observed(erasure(&state.context()?.operator(&user.name).reason(options.why), scope)?);
     detached(async move {
         let result = erasure.run().await;
         state.invalidate().await;
+        let has_begun = *latest.borrow() != ErasureCounts::default();
         let counts = result.map_err(|error| match error {
-            ErasureError::Invalid(_) => error.into(),
+            ErasureError::Invalid(_) | ErasureError::Unsupported(_) if !has_begun => error.into(),
             _ => ApiError::partial("The erasure is incomplete.", &error),
         })?;
         let text = format!("Erased {}.{}", describe(&counts), spelling_advice(&counts));
-        Ok(Json(json!({ "text": text, "grains": counts.grains, "scheduled_calls": counts.scheduled_calls })))
+        Ok(Json(json!({
+            "text": text,
+            "grains": counts.grains,
+            "scheduled_calls": counts.scheduled_calls,
+            "unknown_kinds": counts.unknown_kinds,
+        })))
     })
     .await
 }
@@ -79,6 +83,12 @@ fn erasure(operator: &Operator, Parameters(parameters): Scope) -> Result<Erasure
         [(name, part)] if name == "first_part" => Ok(erasure.__first_part_text(part.clone())),
         _ => Err(ApiError::invalid("besides `kind`, pass exactly one `first_part=PART` or `whole_kind=true`")),
     }
+}
+
+/// Also returns its latest progress.
+fn observed(erasure: Erasure) -> (Erasure, watch::Receiver<ErasureCounts>) {
+    let (progress, latest) = watch::channel(ErasureCounts::default());
+    (erasure.on_progress(move |counts| drop(progress.send_replace(counts.clone()))), latest)
 }
 
 fn describe(counts: &ErasureCounts) -> String {

@@ -95,7 +95,7 @@ pub(crate) async fn wake(
     let subject = describe_wait(&job, wait);
     let text = format!("Ended {subject}. {}", consequence(&job, wait));
     let command = EndWaitCommand { grain: job.grain.clone(), job: job.id.clone(), steps: job.steps, wait: wait.index };
-    internal::record_command(&context, Operation::EndWait(subject.clone()), &user.name, &options.why);
+    internal::record_command(&context, Operation::WakeJob(subject.clone()), &user.name, &options.why);
     detached(async move {
         const CHANGED: &str = "the job has continued in the meantime: repeat the command if it is still in that wait";
         let (why, error) = match inspector.wake(command).await {

@@ -5,7 +5,6 @@ use std::collections::HashMap;
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, SystemTime};
 
-use gristmill_core::transaction::job::MAX_DEADLINE;
 use tokio::runtime::{Handle, Id};
 use tokio::time::Instant;
 
@@ -60,7 +59,7 @@ pub fn wall_clock() -> u64 {
 /// Converts a duration to milliseconds, capped at 1,000 years so that sums fit in a database column.
 #[must_use]
 pub fn milliseconds(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX).min(MAX_DEADLINE)
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX).min(1_000 * 365 * 24 * 60 * 60 * 1_000)
 }
 
 /// Whether any crate of the program enables Tokio's feature `test-util`. Only then does the glob import have a `pause`,

@@ -187,3 +187,15 @@ pub enum Undelivered {
         after: Duration,
     },
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_of_a_deletion_never_changes() {
+        let interrupted = |detail: &str| RequestError::StreamInterrupted { detail: detail.into() };
+        assert!(interrupted("the grain of this stream was deleted").is_deletion());
+        assert!(!interrupted("the activation of its grain has ended").is_deletion());
+    }
+}

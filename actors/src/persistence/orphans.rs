@@ -15,14 +15,12 @@ use gristmill_storage::{Commit, StorageError};
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
 
+use super::cleanup;
 use crate::call::reserved::{STORED_TOPIC_KIND, SWEEPER_KIND};
+use crate::node::Node;
 use crate::node::store::Store;
-use crate::node::{Node, Work};
 
 const PAGE: usize = 500;
-
-/// The pause after a page, as a multiple of its duration.
-const PAUSE_FACTOR: u32 = 3;
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(5);
 
@@ -42,7 +40,7 @@ pub(crate) async fn remove_orphans(node: Arc<Node>, storage: Store) {
         match clean_page(&node, &storage, cursor.clone()).await {
             Ok(Some(next)) => {
                 cursor = next;
-                sleep((began.elapsed() * PAUSE_FACTOR).min(RETRY_BACKOFF)).await;
+                sleep((began.elapsed() * cleanup::PAUSE_FACTOR).min(RETRY_BACKOFF)).await;
             }
             Ok(None) => node.checks.set_has_no_orphans(true),
             Err(StorageError::NoTurns) => return,
@@ -84,12 +82,7 @@ async fn clean_page(node: &Node, storage: &Store, start: Bytes) -> Result<Option
     let calls = storage.first_rows_of_each(orphans.calls(), 1).await?;
     let removals = orphans.removals(calls);
     if !removals.is_empty() {
-        let permit = node.admission.acquire(Work::background(Work::NO_KIND, Work::UPKEEP), 0).await;
-        let committed = storage.commit(&Commit::new(None, removals)).await;
-        if let Some(permit) = permit {
-            permit.finish(committed.is_ok());
-        }
-        committed?;
+        cleanup::commit(node, storage, &Commit::new(None, removals)).await?;
     }
     Ok(next)
 }

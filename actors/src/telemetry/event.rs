@@ -65,7 +65,7 @@ pub enum Operation {
     /// Delete the stored data of this grain.
     Erase(ClusterIdentity),
     /// End the wait of a job that this text describes.
-    EndWait(String),
+    WakeJob(String),
     /// Delete the grains that this text describes.
     EraseAll(String),
 }

@@ -133,7 +133,7 @@ impl Kind<'_> {
             "p50": milliseconds(&self.calls, 0.5),
             "p99": milliseconds(&self.calls, 0.99),
             "work": self.work(),
-            "steps": self.step_rate,
+            "job_steps": self.step_rate,
             "streams": self.streams,
             "ticks": self.tick_rate,
             "missed_ticks": (due_tick_rate > 0.0).then(|| self.missed_tick_rate / due_tick_rate),

@@ -1,4 +1,4 @@
-//! Tells an operator what the count of a command does not: that calls still cannot run, or that more has ended.
+//! Explains the effects that a command's count omits, such as calls that still cannot run.
 
 use bytes::Bytes;
 use gristmill_core::transaction::inspection::{Item, Status};

@@ -98,7 +98,7 @@ impl Search<'_> {
         let mut next = ranges.get(width).map(|range| range.start.clone());
         let mut rows = Vec::new();
         for page in try_join_all(scans).await? {
-            let rest = page.get(RANGE_PAGE - 1).map(|(last, _)| keys::behind_grain(last));
+            let rest = page.get(RANGE_PAGE - 1).map(|(last, _)| keys::after_grain(last));
             rows.extend(page);
             if rest.is_some() {
                 next = rest;

@@ -45,9 +45,9 @@ pub struct Erasure {
 /// The kinds of an erasure. Choose either one tenant or all their grains to get the [`Erasure`].
 #[derive(Debug, Clone)]
 #[must_use = "choose `first_part` or `whole_kind`"]
-pub struct ErasureKinds(Erasure);
+pub struct ErasureBuilder(Erasure);
 
-impl ErasureKinds {
+impl ErasureBuilder {
     pub(super) fn new(cluster: ClusterContext, user: String, reason: String, kinds: BTreeSet<String>) -> Self {
         let scope = ErasureScope { kinds: kinds.into_iter().collect(), first_part: None };
         Self(Erasure { cluster, user, reason, scope, observer: Arc::new(|_| ()) })

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::node::context::ClusterContext;
 use crate::runtime::clock::milliseconds;
-use crate::system::admin::erasure::ErasureKinds;
+use crate::system::admin::erasure::ErasureBuilder;
 use crate::system::admin::report::{ReportError, Wanted, is_drained, kinds};
 use crate::system::admin::request::command::{CommandAction, CommandRefusal, OperatorCommand, may_drain};
 use crate::system::admin::request::{AdminRequest, AdminRequestBody, ask, owner};
@@ -207,9 +207,9 @@ impl Operator {
     /// # }
     /// ```
     #[doc(alias = "delete", alias = "purge", alias = "GDPR")]
-    pub fn erase_all(&self, kinds: impl IntoIterator<Item = impl Into<String>>) -> ErasureKinds {
+    pub fn erase_all(&self, kinds: impl IntoIterator<Item = impl Into<String>>) -> ErasureBuilder {
         let kinds = kinds.into_iter().map(Into::into).collect();
-        ErasureKinds::new(self.cluster.clone(), self.user.clone(), self.reason.clone(), kinds)
+        ErasureBuilder::new(self.cluster.clone(), self.user.clone(), self.reason.clone(), kinds)
     }
 
     /// Asks a member to rejoin in the wanted state, unless it is in that state. Returns the next instance at its

@@ -13,18 +13,15 @@ use gristmill_storage::{Commit, Order, StorageError};
 use tokio::time::{Instant, sleep};
 
 use crate::call::reserved::{STORED_TOPIC_KIND, SWEEPER_KIND};
-use crate::node::Work;
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
+use crate::persistence::cleanup::{PAUSE_FACTOR, commit};
 use crate::persistence::orphans::has_no_orphans;
 use crate::runtime::clock::wall_clock;
 use crate::telemetry::warn_throttled;
 
 /// How often a member checks whether a cleanup is due, or repeats a read that has failed.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
-
-/// The pause after a request, as a multiple of its duration.
-const PAUSE_FACTOR: u32 = 3;
 
 const MAX_CONCURRENT_COMMITS: usize = 16;
 
@@ -147,12 +144,8 @@ impl CleanupDriver {
     /// Returns the topic if the commit has failed.
     async fn commit(&self, Write { state, rows, .. }: &Write<()>) -> Option<ClusterIdentity> {
         let state = state.as_ref()?;
-        let work = Work::background(Work::NO_KIND, Work::UPKEEP);
-        let permit = self.cluster.original_node().admission.acquire(work, 0).await;
-        let committed = self.storage.commit(&Commit::new(Some(state.clone()), rows.clone())).await;
-        if let Some(permit) = permit {
-            permit.finish(committed.is_ok());
-        }
+        let removal = Commit::new(Some(state.clone()), rows.clone());
+        let committed = commit(self.cluster.original_node(), &self.storage, &removal).await;
         match &committed {
             // If the topic stays active, its next commit fails and is repeated.
             Ok(()) if state.new == NewState::Nothing => {

@@ -111,7 +111,7 @@ fn describe_command(operation: &Operation, user: &str) -> String {
         Operation::Drain => format!("was asked by {user} to drain"),
         Operation::Host => format!("was asked by {user} to resume hosting"),
         Operation::End(grain) => format!("was asked by {user} to deactivate {grain}"),
-        Operation::EndWait(wait) => format!("was asked by {user} to end {wait}"),
+        Operation::WakeJob(wait) => format!("was asked by {user} to end {wait}"),
         Operation::RetryCalls(calls) => format!("was asked by {user} to retry {calls}"),
         Operation::DiscardCalls(calls) => format!("was asked by {user} to discard {calls}"),
         Operation::Erase(grain) => format!("was asked by {user} to erase {grain}"),

@@ -30,7 +30,7 @@ use gristmill::membership::{
     TopologyVersion as _,
 };
 use gristmill::monitoring::{
-    ClusterEvent as _, DrainPlan as _, Erasure as _, ErasureCounts as _, ErasureError as _, ErasureKinds as _,
+    ClusterEvent as _, DrainPlan as _, Erasure as _, ErasureBuilder as _, ErasureCounts as _, ErasureError as _,
     EventStream as _, Health as _, Metric as _, MetricKind as _, MetricsError as _, MetricsSnapshot as _,
     Operation as _, Operator as _, OperatorError as _, Propagator as _, Returned as _, TopologyApplyError as _,
     TopologyPart as _, Unhealthy as _,

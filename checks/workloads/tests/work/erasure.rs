@@ -291,8 +291,12 @@ fn stuck_grain_is_named_and_the_others_are_erased() {
         let error = erasure(&context).run().await.unwrap_err();
         assert!(matches!(&error, ErasureError::NotDeleted { grain, .. } if grain == stuck.as_ref().identity()));
         assert_eq!(context.find_all::<DocClient>().count().await, Ok(1));
-        let events = AdminApi::new(world).get("events").await.to_string();
-        for text in ["was asked by test to erase", "2 so far", "has not finished erasing"] {
+        let admin = AdminApi::new(world);
+        let events = admin.get("events").await.to_string();
+        // The command-line interface finds the progress by this text.
+        let plan = admin.get("erase-all?kind=doc&kind=lobby&first_part=acme").await;
+        let progress = json!(format!("is erasing {}", plan["selection"].as_str().unwrap())).to_string();
+        for text in ["was asked by test to erase", &progress, "2 so far", "has not finished erasing"] {
             assert!(events.contains(text), "{text} in {events}");
         }
         stuck.as_ref().deactivate().await.unwrap();
@@ -322,12 +326,25 @@ fn invalid_selection_erases_nothing() {
 }
 
 #[test]
+fn erasure_that_cannot_begin_is_not_to_be_retried() {
+    run_once(World::builder().without_database(), 0, async |world| {
+        world.start(1, [Kind::of::<Lobby>()]).await;
+        assert_eq!(AdminApi::new(world).post("erase-all?kind=lobby&whole_kind=true").await.status, 409);
+    });
+}
+
+#[test]
 fn misspelled_kind_is_reported() {
     run_once(World::builder(), 0, async |world| {
         let context = world.start(1, kinds()).await;
         let erasure = context.operator("test").erase_all(["doc", "loby"]).first_part("acme");
         assert_eq!(erasure.dry_run().await.unwrap().unknown_kinds, ["loby"]);
         assert_eq!(erasure.run().await.unwrap().unknown_kinds, ["loby"]);
+
+        let admin = AdminApi::new(world);
+        let path = "erase-all?kind=doc&kind=loby&first_part=acme";
+        assert_eq!(admin.get(path).await["unknown_kinds"], json!(["loby"]));
+        assert_eq!(admin.post(path).await.body["unknown_kinds"], json!(["loby"]));
     });
 }
 

@@ -85,7 +85,7 @@ fn work_of_every_sort_is_counted_once() {
         context.atomically(vec![meter.atomic()]).await.unwrap();
 
         let kind = admin.wait_for("cluster", |it| methods(&it["kinds"][0]) == METHODS).await["kinds"][0].take();
-        assert!(kind["steps"].as_f64() > Some(0.0) && kind["work"]["calls"].as_f64() > kind["calls"].as_f64());
+        assert!(kind["job_steps"].as_f64() > Some(0.0) && kind["work"]["calls"].as_f64() > kind["calls"].as_f64());
 
         world.jump(MINUTE);
         let in_last_minute = |history: &Value| history["work"]["meter"]["calls"][58].as_f64().unwrap() * 60.0;

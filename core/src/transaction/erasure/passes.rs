@@ -1,6 +1,6 @@
 //! Decides whether an erasure needs another pass.
 
-/// A pass is not a snapshot, so it can miss a grain that moves. Grains without pending calls need no more passes.
+/// A pass is not a snapshot, so it can miss a grain that moves. Two passes suffice unless calls are pending.
 const MIN_PASSES: u32 = 2;
 
 const MAX_PASSES: u32 = 12;

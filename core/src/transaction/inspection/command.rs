@@ -20,6 +20,9 @@ use crate::transaction::stored::commit::{NewState, RowChange, Rows, StateChange,
 use crate::transaction::stored::format::{StoredCall, encoded, hash_128};
 use crate::transaction::stored::keys;
 
+/// Ends the digest of a call whose target is erased. Members exchange it, so it must not change.
+const ERASURE_MARK: &[u8] = b"erasure";
+
 /// A command for calls that one grain stores.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Command {
@@ -58,11 +61,11 @@ impl Listed {
     }
 
     /// Remembers a call whose target is erased, so that its discard sends its fallback. The mark is a part of the
-    /// digest: a member that does not know it takes the call for changed, and cannot lose the fallback.
+    /// digest: a member that does not know it treats the call as changed, and cannot lose the fallback.
     #[must_use]
     pub fn for_erasure(entry: &Entry) -> Self {
         let listed = Self::new(entry);
-        Self { digest: [&listed.digest[..], b"erasure"].concat().into(), ..listed }
+        Self { digest: [&listed.digest[..], ERASURE_MARK].concat().into(), ..listed }
     }
 }
 

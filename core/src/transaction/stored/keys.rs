@@ -210,7 +210,7 @@ pub fn classify(key: &[u8]) -> Option<(ClusterIdentity, RowKind<'_>)> {
 
 /// The first key after the adjacent rows of this row's grain, or after this row if its key is invalid.
 #[must_use]
-pub fn behind_grain(key: &[u8]) -> Bytes {
+pub fn after_grain(key: &[u8]) -> Bytes {
     let split = if let [b'C' | b'J', rest @ ..] = key { split_grain(rest) } else { parse(key) };
     split.and_then(|(_, rest)| key.strip_suffix(rest)).map_or_else(|| after(key), behind)
 }

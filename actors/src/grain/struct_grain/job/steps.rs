@@ -160,7 +160,7 @@ impl<G: GrainState> Job<G> {
     }
 
     /// Returns `false` if the job has passed this point in a version without this call, and otherwise `true`. Use it to
-    /// add a step that must not run in hindsight, as in `if job.patched("warning") { job.step("warn", …).await }`.
+    /// add a step that must not run retroactively, as in `if job.patched("warning") { job.step("warn", …).await }`.
     ///
     /// A job has passed the point if it has recorded a step or wait that it reached later. Each pass of a loop has its
     /// own answer, which replays repeat. `true` is recorded before another step begins, and counts as one.
