@@ -2,9 +2,13 @@
 //!
 //! Each operation begins with a grain that has data of every sort. The unrelated grains have the same data,
 //! kind and slot. Add a line to [`OPERATIONS`] for each new operation.
+//!
+//! The periodic scans of a member are not operations: the sweeper, its upkeep and the cleanup of topics read all their
+//! rows by design, at a limited rate. Nor are SQL statements, whose cost is up to their author.
 
 mod grain;
 mod meter;
+mod other_kinds;
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -28,6 +32,7 @@ use tokio::time::sleep;
 
 use self::grain::{Action, DURABLE, IS_FINISHED, Item, ItemClient, LIVE, PARTNER};
 use self::meter::{Cost, Meter};
+use self::other_kinds::{CartClient, PageClient, StrictPageClient};
 
 const SUBJECT: &str = "subject";
 const UNRELATED_GRAINS: usize = 8;
@@ -64,6 +69,13 @@ const OPERATIONS: &[Operation] = operations! { it;
     "duplicate" => it.subject.fill().once("fill").await.unwrap(),
     "atomic call" => it.context.atomically((it.subject.change(), it.partner.change())).once("new").await.unwrap(),
     "atomic read" => it.context.atomically((it.subject.changes(), it.partner.changes())).await.unwrap(),
+
+    "both hooks" => it.run_hooks().await,
+    "follower of a deleted grain" => it.follow_deleted_page().await,
+    "read that must not create" => StrictPageClient::new(&it.context, SUBJECT).starts().await.unwrap_err(),
+    "change of a memory grain" => CartClient::new(&it.context, SUBJECT).add().await.unwrap(),
+    "durable call of a memory grain" => finished(CartClient::new(&it.context, SUBJECT).submit()).await.unwrap(),
+    "change of a trait grain" => it.context.grain(("tally", SUBJECT)).notify(String::new()).await.unwrap(),
 
     "durable call" => it.finish(Action::Send).await,
     "retried call" => it.finish(Action::SendFailing).await,
@@ -127,6 +139,7 @@ const OPERATIONS: &[Operation] = operations! { it;
     "discard of a dead letter" => it.discard(to_subject(Status::Refused)).await,
     "retry by a program" => it.first_dead_letter().await.run_now().await.unwrap(),
     "discard by a program" => it.first_dead_letter().await.remove().await.unwrap(),
+    "retry of a failing job" => it.retry_failing_job().await,
     "discard of a job" => it.discard(to_subject(Status::Running)).await,
     "early run of scheduled calls" => it.retry(scheduled_by_subject()).await,
     "discard of scheduled calls" => it.discard(scheduled_by_subject()).await,
@@ -134,6 +147,7 @@ const OPERATIONS: &[Operation] = operations! { it;
 
 /// No index supports these, as their documentation says. They also show that the meter notices a scan.
 const SEARCHES: &[Operation] = operations! { it;
+    "one pass of an erasure" => it.erasure().dry_run().await.unwrap(),
     "count of a kind" => it.context.find_all::<ItemClient>().count().await.unwrap(),
     "calls with a rare status" => it.context.durable_calls(DurableCallStatus::Failing).page(3).await.unwrap(),
     "calls that any grain has scheduled for one" => it.list(to_subject(Status::Scheduled)).await,
@@ -152,7 +166,7 @@ impl Scene {
     async fn start(unrelated: usize) -> Self {
         let meter = Meter::default();
         let kind = Kind::of::<Item>().idle_after(None).write_behind_delay(SETTLE_TIME / 2);
-        let cluster = meter.member(kind).await;
+        let cluster = meter.member(other_kinds::all().into_iter().chain([kind])).await;
         let context = cluster.member(0).context().clone();
         eventually_ok("the index is built", async || context.find(Item::TAGS).count().await).await;
         let scene = Self {
@@ -203,6 +217,25 @@ impl Scene {
     async fn reactivate(&self) {
         self.context.grain(subject()).deactivate().await.unwrap();
         self.subject.changes().await.unwrap();
+    }
+
+    async fn run_hooks(&self) {
+        let page = PageClient::new(&self.context, SUBJECT);
+        assert_eq!(page.starts().await, Ok(1));
+        page.as_ref().deactivate().await.unwrap();
+    }
+
+    async fn follow_deleted_page(&self) {
+        let page = PageClient::new(&self.context, SUBJECT);
+        let mut starts = page.watch().follow().await.unwrap();
+        page.as_ref().delete().await.unwrap();
+        while starts.next().await.unwrap() != Ok(1) {}
+    }
+
+    async fn retry_failing_job(&self) {
+        self.act(Action::StartFailingJob).await;
+        sleep(SETTLE_TIME).await;
+        finished(self.retry(to_subject(Status::Failing))).await;
     }
 
     async fn act(&self, action: Action) {
@@ -349,7 +382,7 @@ impl Message {
 #[tokio::test(start_paused = true)]
 async fn expiry_needs_one_commit_like_a_creation() {
     let meter = Meter::default();
-    let cluster = meter.member(Kind::of::<Message>()).await;
+    let cluster = meter.member([Kind::of::<Message>()]).await;
     let context = cluster.member(0).context();
     sleep(SETTLE_TIME).await;
     meter.take();

@@ -8,13 +8,16 @@ mod topics;
 use futures_util::future::join_all;
 use gristmill::{ClusterContext, Kind};
 use gristmill_core::transaction::STORED_TOPIC_KIND;
+use gristmill_core::transaction::keys::SLOTS;
 use gristmill_core::transaction::subscription::SubscriberKeys;
 use gristmill_storage::{Commit, RowChange};
 use gristmill_testkit::internal::{Internals as _, run_once};
 use gristmill_testkit::{World, WorldBuilder};
 use tokio::time::sleep;
 
-use self::grains::{Basket, BasketClient, EVENTS, Effect, LIVE, Order, OrderClient};
+use self::grains::{
+    Basket, BasketClient, EVENTS, Effect, LIVE, Order, OrderClient, Room, RoomClient, Table, TableClient,
+};
 use crate::admin::AdminApi;
 use crate::deletion::traces_of;
 use crate::harness::{DAY, MINUTE, SECOND};
@@ -41,6 +44,9 @@ enum Feature {
     StaleSubscriber,
     UntypedTopic,
     Inspection,
+    HooksAndPresence,
+    MovableGrain,
+    Erasure,
 }
 
 const FEATURES: &[Feature] = &[
@@ -57,6 +63,7 @@ const FEATURES: &[Feature] = &[
     Feature::Turn(Effect::DurableTopic),
     Feature::Turn(Effect::DeferredMessage),
     Feature::Turn(Effect::LiveTopic),
+    Feature::Turn(Effect::Timer),
     Feature::IdempotencyKey,
     Feature::StoredRefusal,
     Feature::WriteBehind,
@@ -72,6 +79,9 @@ const FEATURES: &[Feature] = &[
     Feature::StaleSubscriber,
     Feature::UntypedTopic,
     Feature::Inspection,
+    Feature::HooksAndPresence,
+    Feature::MovableGrain,
+    Feature::Erasure,
 ];
 
 fn with_short_retention() -> WorldBuilder {
@@ -126,6 +136,19 @@ async fn use_and_delete(world: &World, context: &ClusterContext, feature: Featur
             context.unsubscribe_grain(&name, order.as_ref().identity().clone()).await.unwrap();
         }
         Feature::Inspection => drop(AdminApi::new(world).get(&format!("grains/order/a-{name}/data")).await),
+        Feature::HooksAndPresence => {
+            let room = RoomClient::new(context, &name);
+            let _follower = room.attend().follow().await.unwrap();
+            room.as_ref().deactivate().await.unwrap();
+            sleep(2 * SECOND).await;
+            room.as_ref().delete().await.unwrap();
+            sleep(2 * SECOND).await;
+        }
+        Feature::MovableGrain => TableClient::new(context, &name).submit().once("key").await.unwrap(),
+        Feature::Erasure => {
+            last.cause(Effect::SleepingJob).await.unwrap();
+            context.operator("test").erase_all(["order"]).first_part(format!("z-{name}")).run().await.unwrap();
+        }
     }
     // Until failing work is retried, and a series has run.
     sleep(4 * SECOND).await;
@@ -141,10 +164,17 @@ async fn await_erasure(world: &World, text: &str) {
     }
 }
 
+/// Such as `upkeep/schedule/15`.
+fn is_cursor_of_a_slot(name: &str) -> bool {
+    let ["upkeep", job, slot] = Vec::from_iter(name.split('/'))[..] else { return false };
+    !job.contains(char::is_numeric) && slot.parse().is_ok_and(|slot: u8| slot < SLOTS)
+}
+
 #[test]
 fn every_feature_leaves_only_a_constant_remainder() {
     run_once(with_short_retention(), 0, async |world| {
-        let context = world.start(2, [Kind::of::<Order>(), Kind::of::<Basket>()]).await;
+        let kinds = [Kind::of::<Order>(), Kind::of::<Basket>(), Kind::of::<Room>(), Kind::of::<Table>()];
+        let context = world.start(2, kinds).await;
         join_all(FEATURES.iter().map(|feature| use_and_delete(world, &context, *feature))).await;
         world.jump(2 * DAY);
         await_erasure(world, "alice").await;
@@ -156,7 +186,7 @@ fn every_feature_leaves_only_a_constant_remainder() {
         for (record, _) in remainder.records {
             let name = record.identity.as_str();
             let is_fixed = ["storage", "members", "witness", "gristmill/index/order/owner"].contains(&name);
-            assert!(record.kind == "gristmill" && (is_fixed || name.starts_with("upkeep/")), "{record}");
+            assert!(record.kind == "gristmill" && (is_fixed || is_cursor_of_a_slot(name)), "{record}");
         }
     });
 }

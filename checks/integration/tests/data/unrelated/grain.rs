@@ -45,6 +45,7 @@ pub(super) enum Action {
     ChangeIndex,
     StartJob,
     StartPatchedJob,
+    StartFailingJob,
     CancelJob,
     StartTimer,
     Subscribe,
@@ -97,6 +98,7 @@ impl Item {
             Action::ChangeIndex => self.tags = vec!["other".into()],
             Action::StartJob => _ = turn.send(me.work()),
             Action::StartPatchedJob => _ = turn.send(me.work_with_patch()),
+            Action::StartFailingJob => _ = turn.send(me.work_and_fail_once()),
             Action::CancelJob => turn.cancel(me.rest()),
             Action::StartTimer => turn.start_timer(SOON, me.finish()),
             Action::Subscribe => turn.subscribe(&DURABLE),
@@ -176,6 +178,14 @@ impl Item {
         if job.patched("finish") {
             job.update("end", |item, _| item.finish()).await;
         }
+    }
+
+    async fn work_and_fail_once(job: &Job<Self>) -> Result<(), CallError> {
+        if !HAS_FAILED.fetch_not(Ordering::Relaxed) {
+            return Err(CallError::failed(Rejected));
+        }
+        job.update("end", |item, _| item.finish()).await;
+        Ok(())
     }
 
     async fn work(job: &Job<Self>) {

@@ -33,9 +33,9 @@ pub(super) struct Meter {
 }
 
 impl Meter {
-    pub(super) async fn member(&self, kind: Kind) -> TestCluster {
+    pub(super) async fn member(&self, kinds: impl IntoIterator<Item = Kind>) -> TestCluster {
         let storage = self.clone();
-        let builder = TestCluster::builder().timing(Timing::lan()).kind(kind);
+        let builder = kinds.into_iter().fold(TestCluster::builder().timing(Timing::lan()), |it, kind| it.kind(kind));
         builder.configure(move |config| config.storage(storage.clone())).start().await
     }
 
@@ -96,6 +96,14 @@ impl GrainStorage for Meter {
     ) -> StorageFuture<'a, Vec<String>> {
         let names = self.backend.names(kind, after, order, limit);
         if kind == LIBRARY_KIND { names } else { self.counted(names) }
+    }
+
+    fn grains<'a>(
+        &'a self,
+        after: Option<&'a ClusterIdentity>,
+        limit: usize,
+    ) -> StorageFuture<'a, Vec<ClusterIdentity>> {
+        self.counted(self.backend.grains(after, limit))
     }
 
     fn commit<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, ()> {

@@ -31,6 +31,7 @@ pub(super) enum Effect {
     DurableTopic,
     DeferredMessage,
     LiveTopic,
+    Timer,
 }
 
 #[derive(Debug, thiserror::Error, Serialize, Deserialize)]
@@ -66,6 +67,7 @@ impl Order {
             Effect::DurableTopic => publish_to_itself(turn, &EVENTS, 1),
             Effect::DeferredMessage => publish_to_itself(turn, &EVENTS, FAILING),
             Effect::LiveTopic => publish_to_itself(turn, &LIVE, 1),
+            Effect::Timer => turn.start_timer(SECOND, turn.me().touch()),
         }
     }
 
@@ -108,6 +110,10 @@ impl Order {
         let survivor = OrderClient::new(job, SURVIVOR);
         let Ok(()) = job.call("call", survivor.touch()).await;
         let Ok(_) = job.atomically("both", (job.me().touch(), survivor.touch())).await;
+        if job.patched("label") {
+            job.step("label", |_| async { Ok(()) }).await;
+        }
+        job.until("touched", DAY, |order| (order.touches > 0).then_some(())).await;
         if sleeps {
             job.sleep("wait", 30 * DAY).await;
         }
@@ -122,6 +128,46 @@ pub(super) struct Basket;
 impl Basket {
     pub(crate) fn submit(&mut self, turn: &Turn<Self>) {
         turn.send(OrderClient::new(turn, SURVIVOR).touch());
+    }
+}
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(super) struct Table {
+    orders: u32,
+}
+
+#[gristmill::grain(memory, movable)]
+impl Table {
+    pub(crate) fn submit(&mut self, turn: &Turn<Self>) {
+        self.orders += 1;
+        turn.send(OrderClient::new(turn, SURVIVOR).touch());
+    }
+}
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(super) struct Room {
+    visits: u32,
+}
+
+#[gristmill::grain]
+impl Room {
+    #[call(on_activate)]
+    fn open(&mut self, turn: &Turn<Self>) {
+        turn.every(DAY).send(turn.me().visit());
+    }
+
+    #[call(on_deactivate)]
+    fn close(&mut self) {
+        self.visit();
+    }
+
+    fn visit(&mut self) {
+        self.visits += 1;
+    }
+
+    pub(crate) fn attend(&self, view: &View<Self>) -> impl Stream<Item = u32> {
+        view.track_presence(view.me().visit(), view.me().visit());
+        view.changes().map(|room| room.visits)
     }
 }
 
