@@ -146,7 +146,6 @@ impl Envelope {
         Self::new(Reserved::Ticket.into(), Payload::default())
     }
 
-    #[cfg(feature = "serde")]
     pub(crate) fn start() -> Self {
         Self::new(Reserved::Start.into(), Payload::default())
     }

@@ -82,6 +82,9 @@ impl GrainContext {
         Box::pin(async move {
             if new.is_some() {
                 self.check_may_load()?;
+                if self.known_driver().is_some_and(|driver| driver.prevent_creation()) {
+                    return Ok(());
+                }
             }
             let storage = self.cluster.storage().ok_or(StorageError::NoStorage)?;
             loop {

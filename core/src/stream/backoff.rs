@@ -25,11 +25,6 @@ impl FollowerBackoff {
         }
     }
 
-    /// Delays even the first attempt, so that a caller which creates a deleted grain reaches it before its readers.
-    pub fn yield_to_callers(&mut self) {
-        self.attempts = self.attempts.max(1);
-    }
-
     /// Returns the delay before the next attempt. `random` supplies 64 uniform bits for the jitter.
     pub fn next_delay(&mut self, random: u64) -> Duration {
         let failed = self.attempts;
@@ -53,12 +48,5 @@ mod tests {
             backoff.next_delay(0).as_millis()
         });
         assert_eq!(delays, [0, 50, 100, 200, 0]);
-    }
-
-    #[test]
-    fn follower_that_yields_waits_before_its_first_attempt() {
-        let mut backoff = FollowerBackoff::new(RetryPolicy::lan());
-        backoff.yield_to_callers();
-        assert_eq!(backoff.next_delay(0).as_millis(), 50);
     }
 }

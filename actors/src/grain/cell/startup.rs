@@ -49,29 +49,29 @@ impl Cell {
 
     /// Puts a message back, and runs `on_activate`. After a failure, the queued messages go to the next activation.
     pub(super) async fn start_before(&self, driver: &Arc<Driver>, message: &Envelope) {
-        let creation = &driver.readers.creation;
         if !message.starts_without_creating() {
-            creation.allow();
+            driver.readers.creation.allow();
         }
-        self.requeue_first(message);
-        // The state of such an activation is not the stored one, so no other caller may see it.
-        if !creation.is_prevented() && self.start(driver).await {
-            return;
+        if driver.readers.creation.is_prevented() {
+            return self.restart_before(driver, message);
         }
-        if creation.is_prevented() {
-            self.context.mark_streams_deleted();
-            self.end_with(Cause::Deleted, Start::Deferred);
-        }
-        driver.close();
-    }
-
-    /// Returns whether `on_activate` has succeeded.
-    async fn start(&self, driver: &Driver) -> bool {
         driver.pipeline.require_start();
+        self.requeue_first(message);
         self.context.change_phase(ACTIVE, ACTIVATING);
         // The state is in the driver, so the new value is no different from the one that the task has.
-        let has_started = matches!(self.make_grain().await, Ok(Ok(_)));
+        if !matches!(self.make_grain().await, Ok(Ok(_))) {
+            driver.close();
+        }
         self.context.change_phase(ACTIVATING, ACTIVE);
-        has_started
+    }
+
+    /// Ends an activation that has [dropped effects](Driver::prevent_creation), whose state no other caller may see.
+    fn restart_before(&self, driver: &Arc<Driver>, message: &Envelope) {
+        self.requeue_first(message);
+        self.context.mark_streams_deleted();
+        self.end_with(Cause::Deleted, Start::Deferred);
+        // Readers could otherwise reach each new activation before the caller's retry does.
+        self.context.cluster.original_node().backlog.give_back(&self.context.identity, [Envelope::start()]);
+        driver.close();
     }
 }

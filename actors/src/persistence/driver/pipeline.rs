@@ -358,7 +358,6 @@ impl Pipeline {
     }
 
     /// Postpones hooks that have run, because their effects were [dropped](super::creation).
-    #[cfg(feature = "serde")]
     pub(crate) fn postpone_start_again(&self) {
         let mut inner = self.lock();
         inner.startup = Startup::Postponed;

@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use gristmill_core::topic::log::{Published, SubscriberState};
 use gristmill_core::transaction::keys::{self, Table};
+use gristmill_core::transaction::recovery::Durability;
 use gristmill_core::transaction::subscription::DeferredMessage;
 use gristmill_core::transaction::{Due, Entry};
 
-use super::Driver;
 #[cfg(feature = "serde")]
 use super::pipeline::Startup;
+use super::{Driver, OpenTurn};
 use crate::call::{Envelope, Reserved};
 use crate::runtime::clock::wall_clock;
 
@@ -52,6 +53,30 @@ impl Driver {
             | Reserved::Change
             | Reserved::Flush => false,
         })
+    }
+
+    /// Whether the grain has no record, and no caller wants one. A memory grain does not load its record.
+    pub(crate) fn must_not_create(&self) -> bool {
+        self.readers.creation.is_unwanted()
+            && matches!(self.durability, Some(Durability::Stored))
+            && self.pipeline.is_settled()
+            && !self.pipeline.has_record()
+    }
+
+    /// Drops the effects of the running turn, if the activation [must not create](Self::must_not_create) its grain.
+    /// Returns whether it has.
+    ///
+    /// From then on, the activation serves only its readers, from memory. Its start counts as postponed again, so that
+    /// the cell can end it before any other caller's turn.
+    #[cold]
+    pub(crate) fn prevent_creation(&self) -> bool {
+        let creation = &self.readers.creation;
+        let is_prevented = creation.is_prevented() || self.must_not_create() && creation.prevent();
+        if is_prevented {
+            drop(self.pipeline.turn(std::mem::take::<OpenTurn>));
+            self.pipeline.postpone_start_again();
+        }
+        is_prevented
     }
 
     /// Whether the grain is subscribed to the topic of a message, and has not handled that yet.

@@ -42,9 +42,6 @@ impl Follower {
                 self.grain.metadata.forbid_creation();
             }
             self.backoff.interrupted(opened.elapsed());
-            if is_deleted {
-                self.backoff.yield_to_callers();
-            }
             let (continues, ()) = tokio::join!(biased; pass_last(last, &reader), Box::pin(puller.close()));
             // It counts towards the limit of streams.
             drop(puller);

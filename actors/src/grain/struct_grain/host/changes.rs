@@ -193,8 +193,8 @@ impl Changes {
         if !is_implicit {
             driver.readers.creation.allow();
         }
-        let stores_nothing = is_implicit
-            && (self.has_nothing_to_store(is_write_behind, current, &*state) || self.activation.prevent_creation());
+        let stores_nothing =
+            is_implicit && (self.has_nothing_to_store(is_write_behind, current, &*state) || driver.prevent_creation());
         if is_write_behind
             && !stores_nothing
             && let Some(flusher) = driver.flusher()

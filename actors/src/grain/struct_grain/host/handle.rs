@@ -121,7 +121,7 @@ impl StructHandle {
         {
             jobs.arrived(envelope);
         }
-        if envelope.wraps_method() {
+        if envelope.wraps_method() || envelope.is(Reserved::Start) && !envelope.starts_without_creating() {
             self.activation.driver.readers.creation.allow();
         }
         let has_started = self.activation.view.initialized();
@@ -215,7 +215,7 @@ impl StructHandle {
         if self.activation.has_queued_start.swap(true, Ordering::Relaxed) {
             return;
         }
-        // Only a start that was postponed can be refused without failing the other callers.
+        // The start stays postponed until the record is loaded, so that the hook cannot create the grain.
         let mut start = Envelope::start();
         start.origin.metadata.forbid_creation();
         // It is rejected only if the activation is ending.

@@ -23,7 +23,6 @@ use super::creation::not_found;
 use super::presence;
 use crate::call::outcome::Outcome;
 use crate::call::queued_read::{QueuedRead, Reads};
-use crate::call::storage_error::read_error;
 use crate::call::trace::{Relation, Side};
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Refused, Running};
 use crate::grain::stream::Outlet;
@@ -209,9 +208,6 @@ impl Activation {
             let opened = opening.start(&self.context, serve);
             return Ok(if self.definition.has_hooks() { self.announce_record(opened) } else { opened });
         }
-        if self.must_not_create() {
-            self.allow_creation_if_called().await.map_err(read_error)?;
-        }
         let opened = presence::start_tracked(opening, &self.context, presences, serve).await?;
         Ok(self.announce_record(opened))
     }
@@ -305,11 +301,9 @@ impl InFlight {
     }
 
     fn end(self, mut envelope: Envelope, ended: Result<Answer, Failure>) {
-        let is_missing = self.0.has_refused_to_start_for(&envelope);
         // The caller's next read must find the capacity.
         drop(self);
         match ended {
-            _ if is_missing => envelope.reply.take().answer(Err(not_found())),
             Ok(answer) => envelope.reply.take().answer(answer),
             Err(failure) => envelope.reply.take().fail(failure),
         }

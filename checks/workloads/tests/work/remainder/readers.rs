@@ -13,7 +13,7 @@ use crate::deletion::traces_of;
 use crate::harness::{DAY, MINUTE, SECOND, eventually};
 
 /// The name of a page says what writes without a caller.
-const WRITERS: [&str; 5] = ["series", "state", "tick", "presence", "write-behind"];
+const WRITERS: [&str; 6] = ["series", "state", "tick", "presence", "write-behind", "reminder"];
 
 #[derive(Default, Clone, Serialize, Deserialize)]
 struct Page {
@@ -24,8 +24,10 @@ struct Page {
 #[gristmill::grain]
 impl Page {
     #[call(on_activate)]
-    fn start(&mut self, turn: &Turn<Self>) {
+    #[allow(deprecated)] // reminders
+    async fn start(&mut self, turn: &Turn<Self>) {
         match turn.name().as_str() {
+            "reminder" => turn.remind_every("write", DAY).await.unwrap(),
             "series" => drop(turn.every(DAY).send(turn.me().write())),
             "state" => self.write(),
             "tick" => turn.start_timer(SECOND, turn.me().write()),
@@ -189,6 +191,20 @@ fn follower_continues_while_nothing_is_written() {
 
         page.edit().await.unwrap();
         await_item(&mut edits, 1).await;
+    });
+}
+
+#[test]
+fn follower_of_a_deleted_grain_causes_no_failure() {
+    run(async |world, context| {
+        let (page, _edits) = follow(context, "series").await;
+        page.as_ref().delete().await.unwrap();
+        let admin = AdminApi::new(world);
+        for _ in 0..10 {
+            sleep(2 * SECOND).await;
+            let cluster = admin.get("cluster").await;
+            assert_eq!(cluster["kinds"][0]["work"]["errors"], 0.0, "{cluster}");
+        }
     });
 }
 

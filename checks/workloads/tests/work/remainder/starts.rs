@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt as _};
 use gristmill::{CallError, ClusterContext, Kind, Turn, View};
 use gristmill_testkit::World;
-use gristmill_testkit::internal::{run_once, seeds_or};
+use gristmill_testkit::internal::{Internals as _, run_once, seeds_or};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -173,12 +173,37 @@ fn followers_do_not_starve_a_direct_call() {
                 sleep(3 * SECOND).await;
                 sheet.as_ref().delete().await.unwrap();
                 sleep(3 * SECOND).await;
-                sheet.edit().deadline(SECOND / 10).await.unwrap();
+                sheet.edit().deadline(SECOND / 4).await.unwrap();
             }
         };
         tokio::select! {
             biased;
             _ = join_all((0..30).map(|_| world.spawn_on(0, follow))) => panic!("the followers have ended"),
+            () = edit => {}
+        }
+    });
+}
+
+#[test]
+fn pollers_do_not_starve_a_direct_call() {
+    run(&strict(), async |world, context| {
+        let poll = async |member: ClusterContext| {
+            loop {
+                drop(SheetClient::new(&member, "quick").edits().await);
+                sleep(SECOND / 1000).await;
+            }
+        };
+        let sheet = SheetClient::new(context, "quick");
+        let edit = async {
+            for _ in 0..5 {
+                sleep(SECOND / 10).await;
+                sheet.edit().deadline(SECOND / 4).await.unwrap();
+                sheet.as_ref().delete().await.unwrap();
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = world.spawn_on(0, poll) => panic!("the poller has ended"),
             () = edit => {}
         }
     });

@@ -41,10 +41,7 @@ impl Changes {
         let node = context.cluster.original_node();
         let grain = context.identity();
         if driver.has_state() {
-            if self.activation.must_not_create() {
-                Box::pin(self.activation.allow_creation_if_called()).await.map_err(read_error)?;
-            }
-            if definition.on_activate.is_some() && !self.activation.must_not_create() {
+            if definition.on_activate.is_some() && !driver.must_not_create() {
                 // In advance, because a timeout drops the hook.
                 node.failed_starts.insert(grain, self.stored_version());
             }
@@ -93,8 +90,8 @@ impl Changes {
             return Err(aborted());
         }
         // Its readers fail whatever the hook does.
-        if !self.activation.creates_on_read && self.activation.prevent_creation() {
-            return Err(aborted());
+        if !self.activation.creates_on_read && driver.prevent_creation() {
+            return Ok(());
         }
 
         let result = context.deferring_stop(&view.scope().context, self.run_hook(hook, Payload::default(), view)).await;
