@@ -39,7 +39,7 @@ pub(crate) async fn plan(state: SharedState, scope: Scope) -> CommandResult {
     let text = if is_partial {
         format!("Erasing {erasure} deletes at least {}; the count is incomplete. {EFFECTS}", describe(&counts))
     } else {
-        format!("Erasing {erasure} deletes {}.{} {EFFECTS}", describe(&counts), spelling_advice(&counts))
+        format!("Erasing {erasure} deletes {}. {EFFECTS}{}", describe(&counts), warnings(&counts))
     };
     Ok(Json(json!({
         "text": text,
@@ -64,7 +64,7 @@ pub(crate) async fn execute(state: SharedState, user: Extension<User>, scope: Sc
             ErasureError::Invalid(_) | ErasureError::Unsupported(_) if !has_begun => error.into(),
             _ => ApiError::partial("The erasure is incomplete.", &error),
         })?;
-        let text = format!("Erased {}.{}", describe(&counts), spelling_advice(&counts));
+        let text = format!("Erased {}.{}", describe(&counts), warnings(&counts));
         Ok(Json(json!({
             "text": text,
             "grains": counts.grains,
@@ -103,14 +103,20 @@ fn describe(counts: &ErasureCounts) -> String {
     text
 }
 
-fn spelling_advice(counts: &ErasureCounts) -> String {
+fn warnings(counts: &ErasureCounts) -> String {
+    let mut text = String::new();
     if !counts.unknown_kinds.is_empty() {
-        format!(" No host and no grain of {} was found: check the spelling.", counts.unknown_kinds.join(", "))
-    } else if counts.total_grains() == 0 {
-        " Unless they are already erased, check the spelling.".into()
-    } else {
-        String::new()
+        text += &format!(" No host and no grain of {} was found: check the spelling.", counts.unknown_kinds.join(", "));
     }
+    let empty = counts.grains.iter().filter(|(kind, grains)| **grains == 0 && !counts.unknown_kinds.contains(kind));
+    let empty = Vec::from_iter(empty.map(|(kind, _)| kind.as_str())).join(", ");
+    if !empty.is_empty() {
+        text += &format!(
+            " No grain of {empty} matches. If you expect some, check their names with `gristmill grains KIND`: \
+             only a tuple has a first part."
+        );
+    }
+    text
 }
 
 impl From<ErasureError> for ApiError {

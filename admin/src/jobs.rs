@@ -69,9 +69,9 @@ pub(crate) async fn plan_wake(
     Parameters(parameters): Parameters<WaitParameters>,
 ) -> CommandResult {
     let job = path.find(&Inspector(state.context()?), false).await?;
-    let (wait, until) = parameters.select(&job)?;
+    let wait = parameters.select(&job)?;
     let subject = capitalized(&describe_wait(&job, wait));
-    let text = format!("{subject} will end now, instead of at {}. {}", time(until), consequence(&job, wait));
+    let text = format!("{subject} will end now. {} Its index is {}.", consequence(&job, wait), wait.index);
     Ok(Json(json!({ "text": text, "seconds": 0, "index": wait.index })))
 }
 
@@ -90,7 +90,7 @@ pub(crate) async fn wake(
     let context = state.context()?;
     let inspector = Inspector(context.clone());
     let job = path.find(&inspector, false).await?;
-    let (wait, _) = parameters.select(&job)?;
+    let wait = parameters.select(&job)?;
 
     let subject = describe_wait(&job, wait);
     let text = format!("Ended {subject}. {}", consequence(&job, wait));
@@ -133,8 +133,7 @@ impl JobPath {
 }
 
 impl WaitParameters {
-    /// Returns the wait and its deadline.
-    fn select<'a>(&self, job: &'a Item) -> Result<(&'a OpenWait, u64), ApiError> {
+    fn select<'a>(&self, job: &'a Item) -> Result<&'a OpenWait, ApiError> {
         let mut selected = Vec::from_iter(&job.waits);
         selected.retain(|wait| self.step.as_ref().is_none_or(|name| *name == wait.name));
         selected.retain(|wait| self.index.is_none_or(|index| index == wait.index));
@@ -142,10 +141,13 @@ impl WaitParameters {
         let all = job.waits.iter().map(|wait| format!("{:?} (index {})", wait.name, wait.index));
         let all = Vec::from_iter(all).join(", ");
         Err(conflict(match selected[..] {
-            [wait @ &OpenWait { until: Some(until), .. }] => return Ok((wait, until)),
+            [wait] if wait.until.is_some() => return Ok(wait),
             // The job's code need not expect a timeout, and might take it for an approval.
             [wait] => format!("the wait {:?} has no timeout: meet its condition, or discard the job", wait.name),
-            [] if job.waits.is_empty() => "the job is in no wait: if it has failed, retry it".into(),
+            [] if job.waits.is_empty() && job.status() == Status::Running => {
+                "the job is running, and in no wait".into()
+            }
+            [] if job.waits.is_empty() => "the job is neither running nor in a wait: to run it now, retry it".into(),
             [] => format!("the job is not in that wait, but in {all}"),
             _ => format!("the job is in several waits, so select one with `--step` or `?step=`: {all}"),
         }))

@@ -15,8 +15,8 @@ pub(super) fn added_steps(grain: &str, old: &Version, new: &Version) -> String {
             let names = Vec::from_iter(added.into_keys()).join("`, `");
             notes += &format!(
                 "\nNote: the job `{grain}::{job}` has gained `{names}`. A stored job runs an added step even if it has \
-                 passed that point, and in a loop once for each earlier pass. To prevent that, put the step inside \
-                 `if job.patched(\"NAME\")`. See \"Changing a job\" in docs/guide/jobs.md.\n"
+                 passed that point, and in a loop once for each earlier pass. That does not apply inside \
+                 `if job.patched(\"NAME\")`, which this check cannot see. See \"Changing a job\" in docs/guide/jobs.md.\n"
             );
         }
     }

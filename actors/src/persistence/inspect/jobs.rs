@@ -58,7 +58,12 @@ pub(super) async fn wake(
         deadline_index: wait,
         ..Message::default()
     };
-    send(cluster, &grain, &message).await?.ok_or_else(InspectError::older_version)
+    match send(cluster, &grain, &message).await {
+        Err(error) if cannot_run_jobs(cluster, &grain, &error) => Err(InspectError::Unsupported(format!(
+            "the job cannot run ({error}): deploy a version that can run it, or discard it"
+        ))),
+        answer => answer?.ok_or_else(InspectError::older_version),
+    }
 }
 
 /// Returns `false` if the job has ended, or has recovered from the failures in `position`.

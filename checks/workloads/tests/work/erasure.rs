@@ -344,7 +344,9 @@ fn misspelled_kind_is_reported() {
         let admin = AdminApi::new(world);
         let path = "erase-all?kind=doc&kind=loby&first_part=acme";
         assert_eq!(admin.get(path).await["unknown_kinds"], json!(["loby"]));
-        assert_eq!(admin.post(path).await.body["unknown_kinds"], json!(["loby"]));
+        let answer = admin.post(path).await.body;
+        assert_eq!(answer["unknown_kinds"], json!(["loby"]));
+        assert!(answer["text"].as_str().unwrap().contains("No grain of doc matches"), "{answer}");
     });
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use gristmill::durable::Job;
-use gristmill::{Kind, Turn};
+use gristmill::{ClusterContext, Kind, Turn};
 use gristmill_admin::{Role, User};
 use gristmill_testkit::World;
 use gristmill_testkit::internal::{Action, Fault, Internals as _, run_once};
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::admin::{AdminApi, Response};
-use crate::harness::{DAY, SECOND};
+use crate::harness::{DAY, SECOND, deploy};
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 enum Shape {
@@ -109,7 +109,11 @@ impl Test {
     async fn start(world: &World, shape: Shape) -> Self {
         let uploads = Uploads::default();
         let context = world.start(1, [Kind::with::<Trial>(uploads.clone())]).await;
-        TrialClient::new(&context, "1").begin(shape).await.unwrap();
+        Self::begin(world, &context, uploads, shape).await
+    }
+
+    async fn begin(world: &World, context: &ClusterContext, uploads: Uploads, shape: Shape) -> Self {
+        TrialClient::new(context, "1").begin(shape).await.unwrap();
         let admin = AdminApi::new(world);
         let path = format!("grains/trial/1/jobs/{}", admin.call("job=true").await["id"].as_str().unwrap());
         Self { admin, path, uploads }
@@ -217,14 +221,18 @@ fn wake_does_not_repeat_a_concurrent_step() {
 
 #[test]
 fn job_that_no_member_can_run_is_discarded() {
-    for next in [Kind::of::<OtherKind>, Kind::of::<WithoutJobs>, Kind::of::<Broken>] {
+    for previous in [Kind::of::<OtherKind>, Kind::of::<WithoutJobs>, Kind::of::<Broken>] {
         run_once(World::builder(), 0, async |world| {
-            world.next_version([next()]);
-            let test = Test::start(world, Shape::Loop).await;
+            // Only a rollback removes a kind.
+            world.next_version([Kind::with::<Trial>(Uploads::default())]);
+            let context = world.start(1, [previous()]).await;
+            deploy(world, Action::UpgradeAll).await;
+            let test = Test::begin(world, &context, Uploads::default(), Shape::Loop).await;
             world.settle().await;
-            world.inject(Fault::new(Action::UpgradeAll, 0, Duration::ZERO));
+            world.inject(Fault::new(Action::RollbackAll, 0, Duration::ZERO));
             sleep(5 * SECOND).await;
 
+            assert_mentions(&test.wake(&test.plan("").await).await.body, "or discard it");
             let discarded = test.admin.post("calls/discard?status=running").await;
             assert_eq!(discarded.body["count"], 1, "{discarded:?}");
             let erasure = test.admin.get("grains/trial/1/erase").await;
