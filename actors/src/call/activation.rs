@@ -247,6 +247,12 @@ impl Envelope {
         self.origin.deadline.filter(|_| is_external).map(|deadline| deadline.end - deadline.begin)
     }
 
+    /// Whether a change of this grain has led to the call, and waits for it.
+    #[cfg(feature = "serde")]
+    pub(crate) fn is_awaited_by(&self, grain: &ClusterIdentity) -> bool {
+        self.origin.context.as_ref().is_some_and(|context| context.callers.contains(grain))
+    }
+
     /// See [`Purpose::Hint`].
     pub(crate) fn is_hint(&self) -> bool {
         self.purpose() == Some(Purpose::Hint)

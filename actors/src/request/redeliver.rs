@@ -114,6 +114,8 @@ impl Redelivery {
                     let failed = |reason| Failure::NotDelivered(reason, String::new()).into();
                     handle.deliver_late(message).map_err(|(reason, message)| (*message, failed(reason)))
                 }
+                // It could be delayed until after the next deletion, which it would undo.
+                Pid::Remote { .. } if message.is(Reserved::Start) => continue,
                 Pid::Remote { .. } if is_one_way => self.forward(&pid, message, deadline).await,
                 Pid::Remote { .. } => {
                     // The caller retries on the other member.
@@ -173,8 +175,8 @@ impl Redelivery {
         let mut lost = 0;
         self.messages.retain(|(since, message)| {
             let stays = !std::mem::take(&mut is_first) && since.elapsed() < waited;
-            // Dropping a call notifies its caller, so only one-way messages count as lost.
-            lost += usize::from(!stays && message.is_one_way());
+            // Dropping a call notifies its caller, and a hint is repeated if it is needed.
+            lost += usize::from(!stays && message.is_one_way() && !message.is_hint());
             stays
         });
         self.report(lost, why);

@@ -93,7 +93,7 @@ impl Backlog {
         let queue = by_grain.entry(Arc::clone(grain)).or_default();
         for mut message in messages {
             if *count >= Self::MESSAGES || *bytes >= Self::BYTES {
-                queue.lost += usize::from(message.is_one_way());
+                queue.lost += usize::from(message.is_one_way() && !message.is_hint());
                 continue;
             }
             *count += 1;

@@ -11,9 +11,9 @@ use gristmill_core::transaction::recovery::Durability;
 use gristmill_core::transaction::subscription::DeferredMessage;
 use gristmill_core::transaction::{Due, Entry};
 
+use super::Driver;
 #[cfg(feature = "serde")]
 use super::pipeline::Startup;
-use super::{Driver, OpenTurn};
 use crate::call::{Envelope, Reserved};
 use crate::runtime::clock::wall_clock;
 
@@ -63,8 +63,8 @@ impl Driver {
             && !self.pipeline.has_record()
     }
 
-    /// Drops the effects of the running turn, if the activation [must not create](Self::must_not_create) its grain.
-    /// Returns whether it has.
+    /// Returns `true` if the caller has to drop what it was about to store, because the activation
+    /// [must not create](Self::must_not_create) its grain.
     ///
     /// From then on, the activation serves only its readers, from memory. Its start counts as postponed again, so that
     /// the cell can end it before any other caller's turn.
@@ -73,7 +73,6 @@ impl Driver {
         let creation = &self.readers.creation;
         let is_prevented = creation.is_prevented() || self.must_not_create() && creation.prevent();
         if is_prevented {
-            drop(self.pipeline.turn(std::mem::take::<OpenTurn>));
             self.pipeline.postpone_start_again();
         }
         is_prevented

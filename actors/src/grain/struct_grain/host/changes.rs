@@ -19,7 +19,7 @@ use crate::grain::struct_grain::shared::definition::{Method, Shape};
 use crate::grain::struct_grain::shared::erased::{Answer, AnyView, Definition, Invocation};
 use crate::grain::struct_grain::shared::state::Current;
 use crate::grain::{DeactivationReason, GrainContext};
-use crate::persistence::Driver;
+use crate::persistence::{Driver, OpenTurn};
 use crate::runtime::timer::deadline_in;
 
 pub(super) struct Changes {
@@ -100,9 +100,6 @@ impl Changes {
         snapshot: &'a mut Option<Snapshot>,
     ) -> Result<Dispatch<'a>, GrainError> {
         let Activation { definition, context, driver, view, .. } = &*self.activation;
-        if driver.readers.creation.is_prevented() && !call.envelope().origin.metadata.is_implicit() {
-            return self.receive_while_postponed(&call).map(Dispatch::Done);
-        }
         let (method, view) = match (definition.find(call.envelope()), view.get().map(Box::as_ref), &self.jobs) {
             (Some(method), Some(view), _) => (method, view),
             (None, Some(view), Some(jobs)) if call.name() == Reserved::Job.name() => {
@@ -114,6 +111,12 @@ impl Changes {
                 return Err(GrainError::unknown_call(context.identity(), member, call.name()));
             }
         };
+        if !call.envelope().origin.metadata.is_implicit() {
+            driver.readers.creation.allow();
+            if driver.readers.creation.is_prevented() {
+                return self.receive_while_postponed(&call).map(Dispatch::Done);
+            }
+        }
         let is_own = |sent: &StoredCall| sent.sender.as_ref() == Some(context.identity());
         method.check_caller(|| {
             driver.pipeline.running_call(is_own).unwrap_or(call.envelope().origin.metadata.is_own())
@@ -190,11 +193,11 @@ impl Changes {
     ) -> Result<(), GrainError> {
         let Activation { driver, context, .. } = &*self.activation;
         self.activation.note_change(&*state);
-        if !is_implicit {
-            driver.readers.creation.allow();
+        let mut stores_nothing = is_implicit && self.has_nothing_to_store(is_write_behind, current, &*state);
+        if is_implicit && !stores_nothing && driver.prevent_creation() {
+            drop(driver.pipeline.turn(std::mem::take::<OpenTurn>));
+            stores_nothing = true;
         }
-        let stores_nothing =
-            is_implicit && (self.has_nothing_to_store(is_write_behind, current, &*state) || driver.prevent_creation());
         if is_write_behind
             && !stores_nothing
             && let Some(flusher) = driver.flusher()

@@ -190,7 +190,7 @@ impl StructHandle {
         let may_create = self.activation.may_create(&envelope);
         if !may_create {
             creation.mark_unwanted();
-        } else if !envelope.origin.metadata.is_own() {
+        } else if !envelope.origin.metadata.is_own() && !envelope.is_awaited_by(self.identity()) {
             creation.allow();
             if creation.is_prevented() {
                 // This ends the activation, so that the retry reaches the next one.

@@ -6,13 +6,13 @@ use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt as _};
 use gristmill::{CallError, ClusterContext, Kind, Turn, View};
 use gristmill_testkit::World;
-use gristmill_testkit::internal::{Internals as _, run_once, seeds_or};
+use gristmill_testkit::internal::{Action, Fault, Internals as _, run_once, seeds_or};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::readers::is_not_found;
 use crate::deletion::traces_of;
-use crate::harness::{SECOND, eventually};
+use crate::harness::{MINUTE, SECOND, eventually};
 
 #[derive(Default, Clone, Serialize, Deserialize)]
 struct Sheet {
@@ -69,6 +69,14 @@ impl Shelf {
     fn order_board(&mut self, turn: &Turn<Self>) {
         turn.send(BoardClient::new(turn, "all").edit());
     }
+
+    fn order_plan(&mut self, turn: &Turn<Self>) {
+        turn.send(BoardClient::new(turn, "all").plan());
+    }
+
+    async fn read_board(&self, view: &View<Self>) {
+        BoardClient::new(view, "all").edits().await.unwrap();
+    }
 }
 
 /// It has no hook, but its presence writes.
@@ -84,8 +92,20 @@ impl Board {
         self.edits += 1;
     }
 
-    fn visit(&mut self) {
+    #[allow(deprecated)] // reminders
+    async fn plan(&mut self, turn: &Turn<Self>) {
+        turn.send(ShelfClient::new(turn, "all").add("planned".into()));
+        turn.remind_every("edit", SECOND).await.unwrap();
+    }
+
+    async fn visit(&mut self, turn: &Turn<Self>) {
         self.visits += 1;
+        // From the second visit on, the shelf reads a board that has dropped the effects of the first.
+        ShelfClient::new(turn, "all").read_board().await.unwrap();
+    }
+
+    fn edits(&self) -> u32 {
+        self.edits
     }
 
     fn watch(&self, view: &View<Self>) -> impl Stream<Item = u32> {
@@ -155,6 +175,32 @@ fn presence_does_not_starve_a_durable_call() {
 
         ShelfClient::new(context, "all").order_board().await.unwrap();
         eventually(world, 3 * SECOND, "the call runs", async || !traces_of(world, r#"edits\":1"#).is_empty()).await;
+    });
+}
+
+#[test]
+fn durable_call_keeps_its_effects_after_a_reader() {
+    run(&Kind::of::<Board>().create_on_read(false), async |world, context| {
+        let board = BoardClient::new(context, "all");
+        assert!(is_not_found(&board.edits().await));
+        let shelf = ShelfClient::new(context, "all");
+        shelf.order_plan().await.unwrap();
+        eventually(world, MINUTE, "its call arrives", async || shelf.count().await == Ok(1)).await;
+        eventually(world, MINUTE, "its reminder fires", async || board.edits().await.is_ok_and(|it| it > 0)).await;
+    });
+}
+
+#[test]
+fn call_that_ends_such_an_activation_loses_no_message() {
+    run(&Kind::of::<Sheet>(), async |world, context| {
+        let sheet = SheetClient::new(context, "quick");
+        let _follower = sheet.watch().follow().await.unwrap();
+        sheet.as_ref().delete().await.unwrap();
+        sleep(SECOND).await;
+        world.inject(Fault::new(Action::Outage, 0, 15 * SECOND));
+        sheet.edit().await.unwrap_err();
+        sleep(20 * SECOND).await;
+        assert_eq!(world.spawn_on(0, async |member| member.metrics().unwrap().lost_messages).await.unwrap(), 0);
     });
 }
 

@@ -108,6 +108,9 @@ impl Changes {
 
     pub(super) async fn run_on_deactivate(&self, hook: &Method, reason: DeactivationReason) {
         let Some(view) = self.activation.view.get() else { return };
+        if !self.activation.creates_on_read && self.activation.driver.must_not_create() {
+            return;
+        }
         // What a failed commit was to save moves with the grain, whereas retries could outlast the grace period.
         let keeps_memory = self.activation.moves_memory() && self.activation.context.has_successor();
         if !keeps_memory {
