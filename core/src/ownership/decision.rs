@@ -13,11 +13,7 @@ pub(super) enum Phase {
     /// The member does not know who owns the backend.
     Unknown,
     /// The member waits for the owners to answer this challenge.
-    Challenging {
-        challenge: Challenge,
-        /// Its author was in the member's cluster when the member first read it.
-        is_own: bool,
-    },
+    Challenging(Challenge),
     /// The member's cluster owns the backend.
     Owning,
 }
@@ -117,7 +113,7 @@ fn for_other_cluster(situation: Situation<'_>) -> Decision {
             return Decision::Claim { starts_generation: is_displaced, counts_conflict: true };
         }
         Phase::Owning | Phase::Unknown => None,
-        Phase::Challenging { challenge, .. } => Some(challenge),
+        Phase::Challenging(challenge) => Some(challenge),
     };
     match ChallengeStatus::of(awaited, &stored.challenged_by, now) {
         ChallengeStatus::Absent => Decision::Challenge,

@@ -126,12 +126,12 @@ impl Ownership {
             }
             (Input::Inherited(generation), poll) => {
                 self.poll = poll;
-                self.standing.generation = self.standing.generation.or(generation);
+                self.inherit(generation);
             }
             // The poll was abandoned.
             (_, None) | (Input::Postponed, _) => {}
             (Input::Read(reading), Some(poll)) => self.read(environment, reading, poll, out),
-            (Input::Written, Some(poll)) => self.written(environment, poll, out),
+            (Input::Written, Some(poll)) => self.written(now, poll, out),
             (Input::Outdated, Some(poll)) if poll.retries < MAX_RETRIES => {
                 self.poll = Some(Poll { retries: poll.retries + 1, write: None, ..poll });
                 out.effect(Effect::Read);
@@ -169,7 +169,7 @@ impl Ownership {
     /// Whether the driver should ask the member's peers for their generation.
     #[must_use]
     pub const fn needs_generation(&self) -> bool {
-        self.is_failing && self.last_generation.is_none()
+        self.is_failing && self.standing.generation.is_none()
     }
 
     const fn is_paused(&self) -> bool {
@@ -182,6 +182,14 @@ impl Ownership {
 
     const fn may_have_missed_takeover(&self) -> bool {
         matches!(self.service, Service::Paused { may_have_missed_takeover: true })
+    }
+
+    fn inherit(&mut self, generation: Option<u64>) {
+        self.standing.generation = self.standing.generation.or(generation);
+        // The unknown owners that it has already read were its predecessors.
+        if self.displacement.is_some() && self.last_generation.is_some_and(|it| self.standing.descends_from(it)) {
+            self.displacement = Some(self.scope(true));
+        }
     }
 
     /// Handles the stall that ends now.
@@ -257,6 +265,10 @@ impl Ownership {
         self.is_failing = false;
         let scope = self.observe(environment, &reading, is_joined);
         self.discard(scope, &mut poll, out);
+        if poll.discarded.is_some() && !is_joined && matches!(self.phase, Phase::Challenging(_)) {
+            // Another serving cluster has won the challenge. It learns of this one from the conflict of a new one.
+            self.phase = Phase::Unknown;
+        }
 
         let Reading { version, owners: mut stored, .. } = reading;
         let mut own = self.own_record(environment);
@@ -285,7 +297,7 @@ impl Ownership {
                     if is_joined { stored.poll_interval(self.config.poll_interval) } else { self.config.poll_interval };
                 own.poll_milliseconds = wall_time::millis(polls);
                 if starts_generation {
-                    self.start_generation(&mut own, &stored);
+                    self.start_generation(&mut own, &stored, is_joined);
                 } else {
                     own.continue_generation(&stored, topology);
                 }
@@ -301,7 +313,7 @@ impl Ownership {
                 out.effect(Effect::Write(version, stored));
             }
             Decision::Challenge => self.challenge(topology, version, stored, poll, out),
-            Decision::ShareChallenge => self.share_challenge(environment, version, stored, poll, out),
+            Decision::ShareChallenge => self.share_challenge(now, version, stored, poll, out),
             Decision::Yield => self.refused(topology, stored, out),
         }
     }
@@ -318,11 +330,11 @@ impl Ownership {
     }
 
     /// Conflicts are counted per generation, so `own` gets none of the stored ones.
-    fn start_generation(&mut self, own: &mut Owners, stored: &Owners) {
+    fn start_generation(&mut self, own: &mut Owners, stored: &Owners, is_joined: bool) {
         own.generation = self.rng.random_range(FIRST_GENERATION + 1..=u64::MAX);
-        // A serving cluster counts a conflict in case the owners are alive, but they have not answered.
-        let has_counted = stored.is_challenge_counted && matches!(self.phase, Phase::Challenging { is_own: true, .. });
-        if stored.serving_conflicts() <= u64::from(has_counted) {
+        // Their successors have counted a conflict in case the owners are alive, but they have not answered.
+        let is_void = stored.is_challenge_counted && !is_joined;
+        if stored.serving_conflicts() <= u64::from(is_void) {
             own.spared_generation = stored.generation;
         }
     }
@@ -370,8 +382,8 @@ impl Ownership {
     /// Takes note of a record of the member's own cluster. Returns what to discard if its generation is new.
     fn enter_generation(&mut self, generation: u64, spared_generation: u64) -> Option<DiscardScope> {
         let displacement = self.displacement.take();
-        self.standing.generation = Some(generation);
-        let known = self.last_generation.replace(generation)?;
+        let inherited = self.standing.generation.replace(generation);
+        let known = self.last_generation.replace(generation).or(inherited)?;
         let is_precaution = known != 0 && known == spared_generation && displacement != Some(DiscardScope::All);
         (generation > FIRST_GENERATION && generation != known).then(|| self.scope(is_precaution))
     }
@@ -397,7 +409,8 @@ impl Ownership {
         if !self.is_starting() || self.outlives_refusal(topology) {
             challenge.count_conflict(self.has_only_stalled());
         }
-        challenge.is_challenge_counted = challenge.serving_conflicts() > stored.serving_conflicts();
+        let has_counted = challenge.serving_conflicts() > stored.serving_conflicts();
+        challenge.is_challenge_counted = has_counted && self.standing.shares_generation(&stored);
         // Owners that have evicted this member have served beside it, even if they do not answer.
         if self.phase == Phase::Owning && stored.omits(self.config.me) {
             challenge.count_conflict(false);
@@ -406,22 +419,23 @@ impl Ownership {
         out.event(Event::Challenged(stored));
     }
 
-    /// Waits for the answer to another member's challenge. Each cluster that serves counts a conflict for it.
+    /// Waits for the answer to another member's challenge. A serving member counts a conflict for it, but all
+    /// successors of the owners together count only one.
     fn share_challenge(
         &mut self,
-        environment: Environment<'_>,
+        now: Timestamp,
         version: Option<u64>,
         mut stored: Owners,
         poll: Poll,
         out: &mut OwnershipOut,
     ) {
-        let is_own = stored.is_challenged_from(environment.topology);
-        let is_counted = is_own && stored.is_challenge_counted;
+        let is_successor = self.standing.shares_generation(&stored);
+        let is_counted = is_successor && stored.is_challenge_counted;
         if is_counted || self.is_starting() || self.has_only_stalled() {
-            self.await_answer(environment, stored);
+            self.await_answer(now, stored);
         } else {
             stored.count_conflict(false);
-            stored.is_challenge_counted |= is_own;
+            stored.is_challenge_counted |= is_successor;
             self.write_challenge(version, stored, poll, out);
         }
     }
@@ -432,21 +446,18 @@ impl Ownership {
         out.effect(Effect::Write(version, record));
     }
 
-    fn await_answer(&mut self, environment: Environment<'_>, record: Owners) {
-        // The author may leave the topology before the challenge expires.
-        let is_own = record.is_challenged_from(environment.topology);
+    fn await_answer(&mut self, now: Timestamp, record: Owners) {
         let poll_interval = record.poll_interval(self.config.poll_interval);
-        let challenge = Challenge::new(record.challenged_by, environment.now, poll_interval);
-        self.phase = Phase::Challenging { challenge, is_own };
+        self.phase = Phase::Challenging(Challenge::new(record.challenged_by, now, poll_interval));
         // This side of a partition may continue, whatever the answer.
         if self.config.allows_split_brain && self.is_paused() {
             self.service = Service::Serving;
         }
     }
 
-    fn written(&mut self, environment: Environment<'_>, mut poll: Poll, out: &mut OwnershipOut) {
+    fn written(&mut self, now: Timestamp, mut poll: Poll, out: &mut OwnershipOut) {
         match poll.write.take() {
-            Some(Write::Challenge(record)) => self.await_answer(environment, record),
+            Some(Write::Challenge(record)) => self.await_answer(now, record),
             Some(Write::Own { generation, spared_generation, former_name }) => {
                 let scope = self.enter_generation(generation, spared_generation);
                 self.discard(scope, &mut poll, out);

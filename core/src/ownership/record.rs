@@ -58,7 +58,8 @@ pub struct Owners {
     /// Otherwise zero.
     #[prost(fixed64, tag = "10")]
     pub spared_generation: u64,
-    /// Whether the challenger's cluster serves, and has counted one of the conflicts for the current challenge.
+    /// Whether a successor of the owners has counted one of the conflicts for the current challenge. That conflict
+    /// matters only if the owners answer.
     #[prost(bool, tag = "11")]
     pub is_challenge_counted: bool,
     /// The schedule has no orphaned rows of version 0.1.1. Versions up to 0.1.4 drop this field.

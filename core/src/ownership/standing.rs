@@ -36,6 +36,11 @@ impl Standing {
 
     /// Such owners descend from the same cluster.
     pub(super) fn shares_generation(self, owners: &Owners) -> bool {
-        owners.generation > FIRST_GENERATION && self.generation == Some(owners.generation)
+        self.descends_from(owners.generation)
+    }
+
+    /// The first generation proves nothing, because all clusters choose it.
+    pub(super) fn descends_from(self, generation: u64) -> bool {
+        generation > FIRST_GENERATION && self.generation == Some(generation)
     }
 }

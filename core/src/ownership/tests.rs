@@ -266,36 +266,79 @@ fn takeover_does_not_hide_an_earlier_conflict() {
 #[test]
 fn shared_challenge_shows_a_second_serving_cluster() {
     let challenged_by = MemberId::new(6).to_string();
-    let mut member = Fixture::unstarted(Owners { challenged_by, conflicts: 1, ..record_of(3, 7) });
-    member.is_down = true;
-    member.tick(0);
-    member.handle(0, Input::Inherited(Some(7)));
-    member.is_down = false;
+    let mut member = started_in_an_outage(Owners { challenged_by, conflicts: 1, ..record_of(3, 7) }, Some(7));
     member.tick(1);
     assert_eq!(member.record.conflicts, 2);
     member.run(2..20);
     assert_eq!(member.discards, 1);
 }
 
+/// A member that has started during an outage, and has not read the record yet.
+fn started_in_an_outage(record: Owners, inherited: Option<u64>) -> Fixture {
+    let mut member = Fixture::unstarted(record);
+    member.is_down = true;
+    member.tick(0);
+    member.handle(0, Input::Inherited(inherited));
+    member.is_down = false;
+    member
+}
+
 #[test]
-fn only_a_peers_own_conflict_is_void_even_if_it_exits() {
-    let member_with = |id| Member::new(MemberId::new(id), "a:1", []);
-    let staying = Topology::new(TopologyVersion::new(1), vec![member_with(5), member_with(6)], Vec::new());
-    let leaving = topology(5).with_leaving(vec![member_with(6)]);
-    for (with_peer, is_challenge_counted) in [(&staying, true), (&leaving, true), (&staying, false)] {
+fn successors_count_one_conflict_which_an_expiry_voids() {
+    // The author of the challenge is not in the topology: it has exited, or belongs to another cluster.
+    for (inherited, expected) in [(Some(7), (7, 0)), (None, (0, 1))] {
+        let mut author = started_in_an_outage(record_of(3, 7), inherited);
+        author.tick(1);
         let challenged_by = MemberId::new(6).to_string();
-        let record = Owners { challenged_by, conflicts: 1, is_challenge_counted, ..record_of(3, 7) };
-        let mut member = Fixture::unstarted(record);
-        member.topology = with_peer.clone();
-        member.is_down = true;
-        member.tick(0);
-        member.handle(0, Input::Inherited(Some(7)));
-        member.is_down = false;
-        member.tick(1);
-        member.topology = topology(5);
-        member.run(2..20);
-        let expected = if is_challenge_counted { (7, 0) } else { (0, 1) };
+        let mut member = started_in_an_outage(Owners { challenged_by, ..author.record }, Some(7));
+        member.run(1..20);
         assert_eq!((member.record.spared_generation, member.discards), expected);
+    }
+}
+
+#[test]
+fn answered_challenge_of_a_successor_is_evidence() {
+    let mut successor = started_in_an_outage(record_of(3, 7), Some(7));
+    successor.tick(1);
+    let mut owner = Fixture::new(record_of(5, 7));
+    owner.record = Owners { members: owner.record.members, ..successor.record };
+    owner.run(1..20);
+    assert_eq!((owner.precautions, owner.discards), (0, 1));
+}
+
+#[test]
+fn successor_that_loses_a_shared_challenge_leaves_evidence() {
+    let mut loser = started_in_an_outage(record_of(3, 7), Some(7));
+    loser.tick(1);
+    loser.record = Owners { spared_generation: 7, ..record_of(6, 8) };
+    loser.tick(2);
+    assert_eq!((loser.record.conflicts, loser.record.is_challenge_counted), (1, false));
+
+    loser.record.challenged_by.clear();
+    loser.tick(3);
+    assert!(loser.is_refused);
+}
+
+#[test]
+fn member_inherits_a_generation_that_it_has_already_read() {
+    for (inherited, expected) in [(7, (1, 0)), (6, (0, 1))] {
+        let mut member = Fixture::new(record_of(3, 7));
+        member.is_down = true;
+        member.tick(1);
+        assert!(member.machine.needs_generation());
+        member.handle(1, Input::Inherited(Some(inherited)));
+        member.is_down = false;
+        member.run(2..20);
+        assert_eq!((member.precautions, member.discards), expected);
+    }
+}
+
+#[test]
+fn first_read_shows_the_end_of_an_inherited_generation() {
+    for (generation, spared_generation, expected) in [(7, 0, (0, 0)), (8, 7, (1, 0)), (8, 0, (0, 1))] {
+        let mut member = started_in_an_outage(Owners { spared_generation, ..record_of(5, generation) }, Some(7));
+        member.tick(1);
+        assert_eq!((member.precautions, member.discards), expected);
     }
 }
 

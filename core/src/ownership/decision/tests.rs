@@ -34,7 +34,7 @@ fn each_situation_has_its_decision() {
     let unknown = &Phase::Unknown;
     let deadline = Timestamp::from_millis(4000);
     let challenge = Challenge::new("5".into(), Timestamp::ZERO, Duration::from_secs(1));
-    let challenging = &Phase::Challenging { challenge, is_own: false };
+    let challenging = &Phase::Challenging(challenge);
 
     let owner = Situation {
         now: Timestamp::from_millis(3999),
