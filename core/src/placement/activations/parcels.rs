@@ -21,7 +21,8 @@ pub(super) struct Parcels {
     outgoing: BTreeMap<MemberId, Outgoing>,
     /// The draining and parked slots that a caller waits for.
     awaited: BTreeSet<ActivationId>,
-    /// When to repeat the starts that have failed. An entry may outlive its parcel.
+    /// When to repeat the starts that have failed. An entry may outlive its parcel. A new topology keeps the entries,
+    /// or frequent changes would postpone a start indefinitely.
     retries: BTreeSet<(Timestamp, ActivationId)>,
 }
 
@@ -63,10 +64,9 @@ impl Parcels {
         self.awaited.insert(activation);
     }
 
-    /// Forgets what the parcels wait for, because their owners may have changed.
+    /// Forgets which members the parcels wait for, because their owners may have changed.
     pub(super) fn reset_owners(&mut self) {
         self.outgoing.clear();
-        self.retries.clear();
     }
 
     pub(super) fn keep_for(&mut self, now: Timestamp, owner: MemberId, activation: ActivationId) {

@@ -194,3 +194,18 @@ fn discard_drops_memory_and_keeps_flushes() {
     assert_eq!(node.parks(2).events.last(), Some(&dropped(2, DropCause::Outdated)));
     assert_eq!(offered(&node.is_fetched(&[])), [3]);
 }
+
+#[test]
+fn new_topologies_do_not_postpone_a_failed_start() {
+    let mut node = DirectoryNode::alone();
+    node.asked(1, &identity(1));
+    let parcel = SealedParcel { contents: vec![0].into(), has_flush: false, failed_starts: 6 };
+    node.output(InternalInput::Parked(activation(1), Err(Unresolved::ActivationFailed("no".into())), parcel));
+    let mut parked = Vec::new();
+    for version in 2..5 {
+        node.output(Input::TopologyChanged(rendezvous(version, [1])));
+        node.waits(Duration::from_secs(1));
+        parked.push(node.activations.parked());
+    }
+    assert_eq!(parked, [1, 1, 0]);
+}
