@@ -18,6 +18,7 @@ pub(crate) struct WitnessStatus {
     read_error: ArcSwapOption<String>,
     fingerprint: ArcSwapOption<String>,
     proxy: Mutex<Option<Member>>,
+    proxy_found: Notify,
     read_begun: Notify,
     access: Mutex<StorageAccess>,
 }
@@ -30,6 +31,7 @@ impl WitnessStatus {
             read_error: ArcSwapOption::empty(),
             fingerprint: ArcSwapOption::empty(),
             proxy: Mutex::default(),
+            proxy_found: Notify::new(),
             read_begun: Notify::new(),
             access: Mutex::new(StorageAccess::new(config)),
         }
@@ -96,6 +98,12 @@ impl WitnessStatus {
         if lock(&self.proxy).replace(proxy).is_none() {
             logging::info!(%address, "this member reaches the witness through another node");
         }
+        self.proxy_found.notify_waiters();
+    }
+
+    /// Completes at the next call of [`use_proxy`](Self::use_proxy).
+    pub(crate) fn next_proxy(&self) -> impl Future<Output = ()> {
+        self.proxy_found.notified()
     }
 
     pub(crate) fn forget_proxy(&self, proxy: &Member) {

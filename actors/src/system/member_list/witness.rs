@@ -38,7 +38,7 @@ impl RosterStore {
 
     /// Performs an operation of a member, through its proxy if it has one.
     pub(super) async fn perform_for(&self, member: &Node, operation: Operation) -> OperationOutcome {
-        let Some(proxy) = member.witness.proxy() else { return self.perform_directly(member, operation).await };
+        let Some(proxy) = member.witness.proxy() else { return self.perform_without_proxy(member, operation).await };
         let deadline = Instant::now() + self.timeout;
 
         // A read tries the backend first, but not for so long that the lease would expire.
@@ -58,6 +58,16 @@ impl RosterStore {
             member.witness.forget_proxy(&proxy);
         }
         outcome
+    }
+
+    /// A read that hangs ends when a proxy arrives, whose challenge would not wait for the timeout.
+    async fn perform_without_proxy(&self, member: &Node, operation: Operation) -> OperationOutcome {
+        let is_read = operation == Operation::Load;
+        tokio::select! {
+            biased;
+            outcome = self.perform_directly(member, operation) => outcome,
+            () = member.witness.next_proxy(), if is_read => OperationOutcome::Failed("no response".into()),
+        }
     }
 
     /// Records the result of a read for the member's access check.

@@ -181,3 +181,21 @@ async fn node_that_is_refused_while_it_joins_replaces_no_member() {
     let (_node, new) = ClusterActor::start_member(site.host("new").build().unwrap()).await.unwrap();
     site.assert_taken_over_by(&new, 1).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn hanging_operations_do_not_outlast_a_challenge() {
+    for delay in (0..10).map(|tenths| SECOND * tenths / 10) {
+        let mut site = Site::start(2).await;
+        let context = site.cluster.member(1).context();
+        let is_lost = |number: usize| context.owner(("room", &*number.to_string())).unwrap().id == context.id();
+        let visits: Vec<_> = (0..GRAINS).map(|number| if is_lost(number) { 1 } else { 2 }).collect();
+        visit(context).await;
+        sleep(5 * SECOND + delay).await;
+        // The motion against the crashed member hangs, and then each read.
+        hang(&site.old_login);
+        site.cluster.crash(1).await;
+        let (_node, new) = ClusterActor::start_member(site.host("new").build().unwrap()).await.unwrap();
+        site.cluster.eventually("the old members are gone", |_| new.topology().members().len() == 1).await;
+        assert_eq!(visit(&new).await, visits, "{delay:?}");
+    }
+}
