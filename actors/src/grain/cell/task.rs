@@ -124,6 +124,11 @@ impl Cell {
         let background = self.background_target();
         let admitted = self.admit_activation(background.is_some()).await;
         let permit = admitted.inspect_err(|refusal| self.refuse_callers(refusal))?;
+        self.await_lease().await;
+        // It was discarded while it waited, so `on_activate` could act on an outdated state.
+        if !self.may_begin_turn() {
+            return Err(Unresolved::NotStarted);
+        }
         let made = self.make_grain().await;
         drop(background);
         let refusal = match made {

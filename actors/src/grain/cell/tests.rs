@@ -747,6 +747,19 @@ async fn no_turn_starts_without_the_lease() {
     assert_eq!(fixture.handled(), ["slow", "a"]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn discard_during_a_pause_prevents_on_activate() {
+    let mut fixture = Fixture::open("a", settings()).await;
+    let cluster = fixture.cell.context.cluster.clone();
+    cluster.lease().set(Instant::now());
+    let waiting = fixture.send("a");
+    tokio::time::sleep(SLOW).await;
+    fixture.cell.end(Cause::Discarded, Start::Now);
+    cluster.lease().set(Instant::now() + TIMEOUT);
+    assert_eq!(refusal(waiting).await, NotDeliveredReason::Stopping);
+    assert_eq!(fixture.ended().await, None);
+}
+
 #[tokio::test]
 async fn fenced_node_returns_queued_calls() {
     for activates in [true, false] {
