@@ -194,11 +194,13 @@ impl ClusterContext {
         self.current_node().telemetry.metrics.snapshot()
     }
 
-    /// Whether a grain of this member has changes to flush, for the simulation.
+    /// Whether a grain of this member has yet to store a flush or its `on_deactivate`, for the simulation.
     #[doc(hidden)]
     #[must_use]
     pub fn __has_unsaved_state(&self) -> bool {
-        self.current_node().telemetry.metrics.unsaved_state_age.oldest().is_some()
+        let node = self.current_node();
+        let has_last_turn = || !node.activations.matching(|handle| handle.ending().has_begun_hook()).is_empty();
+        node.telemetry.metrics.unsaved_state_age.oldest().is_some() || has_last_turn()
     }
 
     /// Sends a request to a system actor. If a withdrawal has stopped it, that of the next instance is asked.

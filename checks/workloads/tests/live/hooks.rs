@@ -178,6 +178,20 @@ fn no_read_sees_the_state_before_on_activate() {
 }
 
 #[test]
+fn settle_waits_for_the_commit_of_on_deactivate() {
+    for outage in 10..14 {
+        run(async |world| {
+            let Setup { device, .. } = start(world, Work::Nothing, Work::Log).await;
+            device.log().await.unwrap();
+            inject(world, Action::Outage, 0, outage * SECOND).await;
+            tokio::spawn(async move { device.as_ref().deactivate().await });
+            world.settle().await;
+            assert!(has_record(world, "device").await, "after {outage} s");
+        });
+    }
+}
+
+#[test]
 fn on_deactivate_is_stored_at_each_planned_end() {
     run(async |world| {
         let Setup { context, device, .. } = start(world, Work::Nothing, Work::Log).await;
