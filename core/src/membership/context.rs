@@ -72,6 +72,8 @@ pub(super) struct Context {
     pub(super) config: Config,
     pub(super) now: Timestamp,
     pub(super) phase: Phase,
+    /// The lease of the majority rules has expired, so this node must not merge with another cluster.
+    pub(super) may_be_evicted: bool,
     /// This node may have been dead for so long that others have forgotten it. It must not introduce itself again.
     pub(super) may_be_forgotten: bool,
     /// All members use the witness, so the majority rules do not apply.
@@ -90,6 +92,7 @@ impl Context {
         Self {
             now: Timestamp::ZERO,
             phase: Phase::Idle,
+            may_be_evicted: false,
             may_be_forgotten: false,
             is_witness_in_charge: false,
             table: MemberTable::new(me, config.max_members),

@@ -115,6 +115,9 @@ impl Membership {
     pub fn handle_internal(&mut self, now: Timestamp, input: InternalInput, out: &mut MembershipOut) {
         self.cx.now = now;
         self.cx.may_be_forgotten = self.may_be_forgotten(now);
+        let needs_lease = !self.cx.is_witness_in_charge && self.cx.may_run_grains();
+        let has_expired = needs_lease && self.lease.check_expiry(&self.partition, &self.detector, &mut self.cx);
+        self.cx.may_be_evicted = has_expired || self.cx.may_be_forgotten;
 
         match input {
             InternalInput::Public(input) => self.input(input),

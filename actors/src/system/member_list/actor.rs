@@ -357,7 +357,8 @@ impl MemberListState {
 
     /// Searches for other parts of the cluster at these addresses.
     fn revisit(&mut self, myself: &ActorRef<MemberListMessage>, addresses: Vec<Address>) {
-        if self.witness.is_some() || self.membership.may_be_forgotten(self.node.clock.now()) {
+        let may_be_evicted = self.membership.lease().is_some_and(|until| until <= self.node.clock.now());
+        if self.witness.is_some() || may_be_evicted {
             return;
         }
         for address in addresses {

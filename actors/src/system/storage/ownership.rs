@@ -7,9 +7,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, select_ok};
 use gristmill_core::Outbox;
 use gristmill_core::membership::Downing;
-use gristmill_core::ownership::{
-    CHALLENGE_POLLS, Config, Effect, Environment, Event, Input, Ownership, STORAGE_TIMEOUT,
-};
+use gristmill_core::ownership::{Config, Effect, Environment, Event, Input, Ownership, Reading, STORAGE_TIMEOUT};
 use gristmill_core::topology::Topology;
 use gristmill_messages::logging;
 use gristmill_storage::StorageError;
@@ -22,6 +20,9 @@ use crate::node::Node;
 use crate::node::store::ControlStore;
 use crate::persistence::orphans::has_no_orphans;
 use crate::runtime::environment::random;
+
+/// With the default timing, the hedges of a read cover its timeout.
+const MAX_HEDGES: u32 = 5;
 
 /// The reason that a member must not use its storage backend.
 #[derive(Debug, thiserror::Error)]
@@ -160,18 +161,10 @@ impl OwnershipDriver {
         Ok(())
     }
 
-    /// A witness keeps a second cluster out without a challenge, and a reserved connection has its own hedge.
-    fn needs_hedge(&self) -> bool {
-        !self.machine.is_starting() && !self.node.witness.is_in_charge() && !self.storage.has_reserved_connection()
-    }
-
     fn perform(&mut self, effect: Effect) {
         let node = Arc::clone(&self.node);
         let storage = self.storage.clone();
         match effect {
-            Effect::Read if self.needs_hedge() => {
-                self.operation = hedged_read(node, storage).boxed();
-            }
             Effect::Read => {
                 self.operation = read(node, storage, self.machine.is_starting().then_some(self.compare_until)).boxed();
             }
@@ -208,25 +201,27 @@ async fn tick(node: &Node, due: Instant) {
     }
 }
 
-/// Repeats an unanswered read at each poll interval, and returns the first answer. A challenge expires before the read
-/// times out, so one lost request would otherwise hand the backend to a second cluster.
-async fn hedged_read(node: Arc<Node>, storage: ControlStore) -> Result<Input, StorageRefusal> {
-    let storage = &storage;
-    let hedges = (1..CHALLENGE_POLLS).map(|polls| {
-        let delay = sleep(poll_interval(&node) * polls);
+/// Repeats an unanswered read at each poll interval, and returns the first answer. One lost request would otherwise
+/// outlast a challenge, and prolong an outage for this member. A reserved connection has its own hedge.
+async fn hedged_read(node: &Node, storage: &ControlStore) -> Result<Reading, StorageError> {
+    if storage.has_reserved_connection() {
+        return owners::read(storage).await;
+    }
+    let hedges = (1..=MAX_HEDGES).map(|polls| {
+        let delay = sleep(poll_interval(node) * polls);
         delay.then(move |()| owners::read(storage)).boxed()
     });
     let hedges = select_ok(hedges);
     tokio::select! {
         biased;
-        first = owners::read(storage) => Ok(first.map_or(Input::Failed, Input::Read)),
-        Ok((reading, _)) = hedges => Ok(Input::Read(reading)),
+        first = owners::read(storage) => first,
+        Ok((reading, _)) = hedges => Ok(reading),
     }
 }
 
 /// Reads the record. A starting member that has not joined the owners also compares its backend with that of its peers.
 async fn read(node: Arc<Node>, storage: ControlStore, compare_until: Option<Instant>) -> Result<Input, StorageRefusal> {
-    let Ok(mut reading) = owners::read(&storage).await else { return Ok(Input::Failed) };
+    let Ok(mut reading) = hedged_read(&node, &storage).await else { return Ok(Input::Failed) };
     let topology = Arc::clone(node.view.load().topology());
     if let Some(until) = compare_until.filter(|_| !reading.owners.is_joined(&topology)) {
         match compare(&node, &storage, &topology).await {

@@ -23,7 +23,7 @@ impl Admission<'_> {
     /// The rejection to send, or `None` if the joiner is admitted.
     pub(crate) fn refusal(&self, joiner: &Record) -> Option<JoinAnswer> {
         match self.cx.phase {
-            Phase::Up if self.partition.is_minority() || self.cx.may_be_forgotten => {
+            Phase::Up if self.partition.is_minority() || self.cx.may_be_evicted => {
                 return Some(JoinAnswer::Undecided);
             }
             Phase::Up => {}

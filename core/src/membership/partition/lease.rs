@@ -16,7 +16,9 @@
 //!   without acks. With [`Downing::Off`](crate::membership::Downing) this holds for every node, because both sides of a
 //!   partition keep serving.
 //! - Once the lease has expired, this node may be dead. It pings all members, and resumes when a majority has answered
-//!   and the rest have had time to report its death.
+//!   and the rest have had time to report its death. Until then it neither sends nor accepts join requests.
+//! - Members that have died meanwhile still count towards that majority, because they may have evicted this node first.
+//!   If too many have, it stops as if it were cut off.
 //!
 //! If the lease expired longer ago than members remember the dead, the node omits its own record from all messages.
 //! Otherwise members that have forgotten its death would treat it as a new member, and its old activations would run
@@ -32,7 +34,8 @@ use alloc::vec::Vec;
 
 use gristmill_messages::MemberId;
 
-use super::Partition;
+use super::{Members, Partition, has_majority};
+use crate::member::MemberStatus;
 use crate::membership::context::{Context, Task};
 use crate::membership::detector::Detector;
 use crate::membership::protocol::event::Fence;
@@ -60,6 +63,8 @@ struct Expiry {
     noticed_at: Timestamp,
     /// See [`Lease::members`].
     members: usize,
+    /// The members that counted towards the majority when the lease expired.
+    voters: Members,
     /// The members that have answered since the expiry was noticed.
     answered: BTreeSet<MemberId>,
 }
@@ -87,6 +92,17 @@ impl Lease {
     /// Starts the lease when this node has joined.
     pub(crate) fn begin(&mut self, detector: &Detector, cx: &mut Context) {
         self.extend(cx.now, detector, cx);
+    }
+
+    /// Returns whether the lease has expired. This must precede each input, which may remove members.
+    pub(crate) fn check_expiry(&mut self, partition: &Partition, detector: &Detector, cx: &mut Context) -> bool {
+        if self.expiry.is_none() && cx.now >= self.until {
+            let voters = partition.members.clone();
+            self.expiry = Some(Expiry { noticed_at: cx.now, members: self.members, voters, answered: BTreeSet::new() });
+            self.mark = Mark { last_ping: detector.last(), at: cx.now };
+            cx.timers.schedule(Task::Lease, cx.now);
+        }
+        self.expiry.is_some()
     }
 
     /// Handles an ack.
@@ -133,11 +149,6 @@ impl Lease {
         detector: &mut Detector,
         cx: &mut Context,
     ) -> Result<(), Fence> {
-        if self.expiry.is_none() && cx.now >= self.until {
-            self.expiry = Some(Expiry { noticed_at: cx.now, members: self.members, answered: BTreeSet::new() });
-            self.mark = Mark { last_ping: detector.last(), at: cx.now };
-        }
-
         let me = cx.me();
         let asked = match &self.expiry {
             None if partition.has_majority(|member| member == me) => {
@@ -171,10 +182,18 @@ impl Lease {
 }
 
 impl Expiry {
-    /// Whether others may have forgotten this node's death, and too few members have answered to rule that out.
+    /// Whether this node may have been evicted by members that have forgotten that, or that have died since.
     fn may_be_replaced(&self, cx: &Context) -> bool {
         let is_remembered = !self.answered.is_empty() && 2 * (self.answered.len() + 1) > self.members;
-        cx.may_be_forgotten && !is_remembered && !cx.table.others().is_empty()
+        let is_forgotten = cx.may_be_forgotten && !is_remembered && !cx.table.others().is_empty();
+        is_forgotten || !self.has_majority(cx, |member| member == cx.me() || cx.table.get_live(member).is_some())
+    }
+
+    /// Whether the selected members are a majority of the voters. One that has left gracefully no longer counts.
+    fn has_majority(&self, cx: &Context, are_among: impl Fn(MemberId) -> bool) -> bool {
+        let mut voters = self.voters.clone();
+        voters.retain(|member, _| cx.table.get(*member).is_none_or(|it| it.status() != MemberStatus::Removed));
+        has_majority(&voters, are_among)
     }
 
     /// Whether enough members have answered.
@@ -182,6 +201,7 @@ impl Expiry {
         let has_answered = |member| member == cx.me() || self.answered.contains(&member);
         let have_all = cx.table.live().all(|record| has_answered(record.id()));
         let had_time = cx.now.since(self.noticed_at) >= cx.config.probe_timeout;
-        (have_all || had_time) && partition.has_majority(has_answered) && !self.may_be_replaced(cx)
+        let has_majority = || partition.has_majority(has_answered) && self.has_majority(cx, has_answered);
+        (have_all || had_time) && has_majority() && !self.may_be_replaced(cx)
     }
 }

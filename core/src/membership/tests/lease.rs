@@ -122,3 +122,41 @@ fn forgotten_members_need_a_majority_of_their_old_cluster() {
         assert_eq!(node.membership.phase(), phase);
     }
 }
+
+#[test]
+fn members_that_die_during_a_stall_still_count() {
+    for (restarted, phase) in [(&[B][..], Phase::Up), (&[B, C], Phase::Stopped)] {
+        let mut node = among(2..=3);
+        node.timer = node.timer.map(|(_, epoch)| (at(30_000), epoch));
+        for member in restarted {
+            node.fail(30_000, *member, SendFailure::Superseded { by: MemberId::new(member.bits() + 10) });
+        }
+        node.run_with(30_000, 31_500, &[C]);
+        assert_eq!(lease(&node) > at(31_500), phase == Phase::Up);
+        node.run_with(31_550, 50_000, &[C]);
+        assert_eq!(node.membership.phase(), phase);
+    }
+}
+
+#[test]
+fn members_that_leave_during_a_stall_do_not_count() {
+    let mut node = among(2..=3);
+    node.timer = node.timer.map(|(_, epoch)| (at(30_000), epoch));
+    for member in [B, C] {
+        node.receive(30_000, member, vec![record(member, 0, Stage::Removed)], Body::Gossip);
+    }
+    node.run_with(30_000, 50_000, &[]);
+    assert!(lease(&node) > at(50_000));
+}
+
+#[test]
+fn node_without_a_lease_merges_with_no_cluster() {
+    let mut node = among(2..=3);
+    node.timer = node.timer.map(|(_, epoch)| (at(30_000), epoch));
+    assert_eq!(node.request(30_000, up(D)), JoinAnswer::Undecided);
+    node.fail(30_000, B, SendFailure::Superseded { by: D });
+    assert!(!node.effects.iter().any(|effect| matches!(effect, Effect::Join { .. })), "{:?}", node.effects);
+
+    node.run_with(30_000, 31_000, &[C]);
+    assert!(matches!(node.request(31_000, up(D)), JoinAnswer::Accepted { .. }));
+}

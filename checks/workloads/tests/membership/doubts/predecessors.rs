@@ -1,8 +1,13 @@
 //! Earlier members that are still named in the database are no other cluster.
 
-use gristmill::{GrainClient as _, Shutdown};
-use gristmill_testkit::World;
+use std::future::pending;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use gristmill::{GrainClient as _, Shutdown, Timing};
+use gristmill_core::ownership;
 use gristmill_testkit::internal::{Action, Fault, Internals as _, run_once, seeds_or};
+use gristmill_testkit::storage::StorageOperation;
+use gristmill_testkit::{TestCluster, World};
 use tokio::time::sleep;
 
 use super::rooms::{GRAINS, RoomClient, SECOND, kinds, visit};
@@ -65,6 +70,23 @@ fn lost_read_of_the_owner_admits_no_second_cluster() {
             sleep(5 * SECOND).await;
         }
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_read_of_a_starting_member_resets_no_room() {
+    let [rooms, _] = kinds();
+    let mut cluster = TestCluster::builder().timing(Timing::lan()).kind(rooms).start().await;
+    cluster.crash(0).await;
+    let is_first = AtomicBool::new(true);
+    cluster.storage().before(move |operation| {
+        let is_read = matches!(operation, StorageOperation::Load(grain) if grain == ownership::record());
+        let is_lost = is_read && is_first.swap(false, Ordering::SeqCst);
+        async move { if is_lost { pending().await } else { Ok(()) } }
+    });
+    cluster.restart(0).await;
+    assert_eq!(visit(cluster.member(0).context()).await, [1; GRAINS]);
+    sleep(10 * SECOND).await;
+    assert_eq!(visit(cluster.member(0).context()).await, [2; GRAINS]);
 }
 
 #[test]
@@ -138,4 +160,22 @@ fn quick_replacement_in_an_outage_resets_no_room() {
             assert_eq!(visit(&client).await, [2; GRAINS], "seed {seed}");
         });
     }
+}
+
+#[test]
+fn member_that_outlives_its_cluster_in_a_stall_stops() {
+    run_once(World::builder().without_witness(), 1, async |world| {
+        world.start(3, kinds()).await;
+        sleep(2 * SECOND).await;
+        world.inject(Fault::new(Action::Stall, 2, 40 * SECOND));
+        sleep(15 * SECOND).await;
+        for member in 0..2 {
+            world.inject(Fault::new(Action::Crash, member, SECOND));
+        }
+        sleep(20 * SECOND).await;
+        assert_eq!(visit_on(world, 0).await, 1);
+        world.await_recovery().await;
+        sleep(10 * SECOND).await;
+        assert_eq!(visit_on(world, 0).await, 2);
+    });
 }
