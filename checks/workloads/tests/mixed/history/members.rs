@@ -1,68 +1,50 @@
 //! Which members belong to a cluster, and when they are evicted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 
 use gristmill::membership::MemberId;
-use gristmill::monitoring::ClusterEvent;
-use gristmill_testkit::internal::{Action, Event, Fault, Host, ProcessId};
+use gristmill::monitoring::{ClusterEvent, Operation};
+use gristmill_testkit::internal::{Event, ProcessId};
 
 use super::History;
 use crate::recorder::Moment;
-use crate::setup::Membership;
 
 /// It begins when any node removes the member, or the member stops its grains.
 pub(crate) struct Eviction {
     member: MemberId,
     began: Moment,
-    /// When the member has merged with a cluster that does not know of it.
-    ended: Option<Moment>,
-    /// The running members that know of it.
-    informed: BTreeSet<ProcessId>,
 }
 
 impl Eviction {
     pub(crate) fn covers(&self, member: Option<MemberId>, at: Moment) -> bool {
-        Some(self.member) == member && self.began < at && self.ended.is_none_or(|ended| at < ended)
+        Some(self.member) == member && self.began < at
     }
 }
 
 impl History {
     /// Nodes that replace all members report none.
     pub(crate) fn evictions(&self) -> Vec<Eviction> {
-        let mut evictions: Vec<Eviction> = Vec::new();
-        let mut ids = BTreeMap::new();
-        for event in &self.events {
-            let Some(process) = event.process else { continue };
-            let mut open = evictions.iter_mut().filter(|eviction| eviction.ended.is_none());
-            if let Some(member) = started_member(&event.value) {
-                ids.insert(process, member);
-            } else if let Some(member) = evicted_member(&event.value) {
-                let informed = (process.host != Host::Client).then_some(process).into_iter();
-                match open.find(|eviction| eviction.member == member) {
-                    Some(eviction) => eviction.informed.extend(informed),
-                    None => {
-                        evictions.push(Eviction { member, began: event.at, ended: None, informed: informed.collect() })
-                    }
-                }
-            } else if matches!(event.value, Event::Ended) {
-                for eviction in open {
-                    eviction.informed.remove(&process);
-                }
-            } else if matches!(event.value, Event::Cluster(ClusterEvent::ActivationsDiscarded { .. }))
-                && let Some(eviction) = open.find(|eviction| ids.get(&process) == Some(&eviction.member))
-                && self.permits("no member remembers the eviction", self.is_forgotten(eviction, process.host))
-            {
-                eviction.ended = Some(event.at);
+        let mut first_reports = BTreeMap::new();
+        for event in self.events.iter().filter(|event| event.process.is_some()) {
+            if let Some(member) = evicted_member(&event.value) {
+                first_reports.entry(member).or_insert(event.at);
             }
         }
-        evictions
+        first_reports.into_iter().map(|(member, began)| Eviction { member, began }).collect()
     }
 
     /// The id under which a process has last joined.
     pub(crate) fn member_of(&self, process: ProcessId, by: Moment) -> Option<MemberId> {
         let own = self.events.iter().filter(|event| event.at < by && event.process == Some(process));
         own.filter_map(|event| started_member(&event.value)).next_back()
+    }
+
+    /// The start of a drain of this process that has not ended at this moment.
+    pub(crate) fn drain_of(&self, process: ProcessId, at: Moment) -> Option<Moment> {
+        let earlier = self.events_of(process).rev().filter(|event| event.at < at);
+        let mut since_join = earlier.take_while(|event| started_member(event).is_none());
+        since_join.find(|event| is_drain(event)).map(|drain| drain.at)
     }
 
     /// Whether any topology of a period lists both.
@@ -76,14 +58,6 @@ impl History {
             let Event::Cluster(ClusterEvent::TopologyUpdated(update)) = event else { return false };
             update.topology.member(first).is_some() && update.topology.member(second).is_some()
         })
-    }
-
-    /// Whether the member has missed its eviction in a stall, and no other knows of it. A witness would.
-    fn is_forgotten(&self, eviction: &Eviction, host: Host) -> bool {
-        let is_stall = |fault: Fault| fault.action == Action::Stall && Host::Member(fault.member) == host;
-        self.setup.membership == Membership::Majority
-            && eviction.informed.is_empty()
-            && self.faults_during(&(eviction.began..eviction.began)).any(is_stall)
     }
 }
 
@@ -99,6 +73,10 @@ pub(crate) const fn started_member(event: &Event) -> Option<MemberId> {
 
 pub(crate) fn begins_a_shutdown(event: &Event) -> bool {
     matches!(event, Event::Note(text) if text == "begins a graceful shutdown")
+}
+
+const fn is_drain(event: &Event) -> bool {
+    matches!(event, Event::Cluster(ClusterEvent::Ordered { operation: Operation::Drain, .. }))
 }
 
 fn evicted_member(event: &Event) -> Option<MemberId> {

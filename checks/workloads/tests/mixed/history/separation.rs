@@ -122,6 +122,7 @@ impl History {
         absent.extend(self.changing_hosts(self.moment_at(first.at.time.saturating_sub(SETTLING_TIME))..period.end));
         if !has_witness {
             absent.extend(self.exiting_hosts(first.at..period.end));
+            absent.extend(self.draining_hosts(first.at));
         }
         // The witness also evicts an unaffected member if its side is no larger than the other.
         let other_side: BTreeSet<_> = faults.iter().filter(|fault| divides(fault)).flat_map(hosts_of).collect();
@@ -134,6 +135,13 @@ impl History {
         let exits = |process: &ProcessId| self.shutdown_of(*process).is_some_and(|it| period.contains(&it.end));
         let hosts = self.processes_during(&period).filter(exits).map(|process| process.host);
         hosts.filter(|host| *host != Host::Client).collect()
+    }
+
+    /// The members that have begun a drain, and have not joined again. They do not count towards a majority.
+    fn draining_hosts(&self, at: Moment) -> Vec<Host> {
+        let moment = at..at;
+        let processes = self.processes_during(&moment).filter(|process| self.drain_of(*process, at).is_some());
+        processes.map(|process| process.host).collect()
     }
 
     fn changing_hosts(&self, period: Range<Moment>) -> impl Iterator<Item = Host> {

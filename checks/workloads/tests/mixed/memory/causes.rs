@@ -200,8 +200,9 @@ impl End<'_> {
         let start = if successor.is_some_and(|it| it.member != self.activation.member) {
             self.life.start
         } else {
-            // The grain may have moved back before its next call.
-            self.history.moment_at(self.life.end.time.saturating_sub(EVENT_LAG))
+            // The grain may have moved back while it was waiting for its last commit, or before its next call.
+            let lag = self.history.moment_at(self.life.end.time.saturating_sub(EVENT_LAG));
+            self.activation.turns.last().map_or(lag, |turn| lag.min(*turn))
         };
         let may_have_moved = self.history.may_move_grains(&(start..self.life.end)) || self.ends_on_the_last_host();
         may_have_moved && self.history.has_failures(&self.life)

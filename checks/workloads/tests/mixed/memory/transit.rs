@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gristmill::generated::simulation::ActivityKind;
 use gristmill::membership::{MemberId, MemberStatus};
-use gristmill::monitoring::{ClusterEvent, Operation};
+use gristmill::monitoring::ClusterEvent;
 use gristmill_testkit::internal::{Event, ProcessId};
 
 use crate::change::Grain;
@@ -110,14 +110,8 @@ fn cause_on(history: &History, holder: ProcessId, period: &Range<Moment>) -> Opt
 
 /// When the holder of a state in transit has last relied on another host. An outage can delay the move after a drain.
 fn departure_of(history: &History, holder: ProcessId, transit: &Range<Moment>) -> Moment {
-    let earlier = history.events_of(holder).rev().filter(|event| event.at < transit.end);
-    let drain = earlier.take_while(|event| started_member(event).is_none()).find(|event| is_drain(event));
-    let began = drain.map_or(transit.start, |drain| drain.at.min(transit.start));
+    let began = history.drain_of(holder, transit.end).map_or(transit.start, |drain| drain.min(transit.start));
     history.moment_at(began.time.saturating_sub(ANNOUNCEMENT))
-}
-
-const fn is_drain(event: &Event) -> bool {
-    matches!(event, Event::Cluster(ClusterEvent::Ordered { operation: Operation::Drain, .. }))
 }
 
 /// Whether all members are down, drained or leaving at some moment of a period.
