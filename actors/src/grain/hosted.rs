@@ -558,6 +558,9 @@ impl<A: Actor> Actor for GuardedActor<A> {
         arguments: A::Arguments,
     ) -> Result<A::State, ActorProcessingErr> {
         self.context.cluster.lease().held().await;
+        if self.ending.state.has_reached(Phase::LastTurn) {
+            return Err(GrainError::new(ErrorCode::Unavailable, "the activation has ended before it began").into());
+        }
         if self.settings.has_on_deactivate {
             self.ending.state.update(Ending::require_hook);
         }

@@ -59,7 +59,7 @@ impl Cell {
         self.requeue_first(message);
         self.context.change_phase(ACTIVE, ACTIVATING);
         // The state is in the driver, so the new value is no different from the one that the task has.
-        if !matches!(self.make_grain().await, Ok(Ok(_))) {
+        if !matches!(self.make_grain().await, Some(Ok(Ok(_)))) {
             driver.close();
         }
         self.context.change_phase(ACTIVATING, ACTIVE);

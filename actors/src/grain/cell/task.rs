@@ -98,8 +98,12 @@ impl Cell {
         grain.run_turns(self).await
     }
 
-    pub(super) async fn make_grain(&self) -> Result<Result<Box<dyn AnyGrain>, GrainError>, Interruption> {
+    /// `None` if the activation was discarded while it waited, because `on_activate` could act on an outdated state.
+    pub(super) async fn make_grain(&self) -> Option<Result<Result<Box<dyn AnyGrain>, GrainError>, Interruption>> {
         self.await_lease().await;
+        if !self.may_begin_turn() {
+            return None;
+        }
         let activation = async {
             let mut grain = (self.make)();
             grain.activate(&self.context).await.map(|()| grain)
@@ -114,7 +118,7 @@ impl Cell {
         if self.settings.has_on_deactivate && matches!(made, Ok(Ok(_))) && !is_postponed() {
             self.ending.update(Ending::require_hook);
         }
-        made
+        Some(made)
     }
 
     async fn activate(&self) -> Result<Box<dyn AnyGrain>, Unresolved> {
@@ -124,12 +128,7 @@ impl Cell {
         let background = self.background_target();
         let admitted = self.admit_activation(background.is_some()).await;
         let permit = admitted.inspect_err(|refusal| self.refuse_callers(refusal))?;
-        self.await_lease().await;
-        // It was discarded while it waited, so `on_activate` could act on an outdated state.
-        if !self.may_begin_turn() {
-            return Err(Unresolved::NotStarted);
-        }
-        let made = self.make_grain().await;
+        let made = self.make_grain().await.ok_or(Unresolved::NotStarted)?;
         drop(background);
         let refusal = match made {
             Ok(Ok(grain)) => {

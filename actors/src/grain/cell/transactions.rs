@@ -157,9 +157,10 @@ impl Cell {
         }
         self.context.cancel_tasks().await;
         self.drop_grain(grain);
-        match self.make_grain().await.unwrap_or_else(|interruption| Err(interruption.error())) {
-            Ok(reloaded) => *grain = Some(reloaded),
-            Err(error) => self.context.report_unhandled(ErrorSource::Reload, "", &error),
+        match self.make_grain().await.map(|made| made.unwrap_or_else(|interruption| Err(interruption.error()))) {
+            Some(Ok(reloaded)) => *grain = Some(reloaded),
+            Some(Err(error)) => self.context.report_unhandled(ErrorSource::Reload, "", &error),
+            None => {}
         }
         if grain.is_none() {
             driver.close();

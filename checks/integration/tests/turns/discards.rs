@@ -26,6 +26,7 @@ const SLOW: u64 = 0;
 struct Observer {
     /// The activation and the number of each turn.
     turns: Arc<Mutex<Vec<(String, u64)>>>,
+    actor_starts: Arc<Mutex<usize>>,
     deactivations: Arc<Mutex<usize>>,
     gate: watch::Sender<bool>,
 }
@@ -124,6 +125,7 @@ impl Actor for Hosted {
         _: ActorRef<HostedCall>,
         context: Arc<GrainContext>,
     ) -> Result<Arc<GrainContext>, ActorProcessingErr> {
+        *self.0.actor_starts.lock().unwrap() += 1;
         Ok(context)
     }
 
@@ -443,6 +445,19 @@ async fn no_call_runs_between_a_stall_and_its_discard() {
     test.await_turns(6).await;
     let turns = test.observer.turns.lock().unwrap();
     assert!(turns.len() == 6 && turns.iter().all(|(activation, _)| !stale.contains(activation)), "{turns:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_actor_starts_between_a_stall_and_its_discard() {
+    let test = Fixture::start(1).await;
+    let actor = test.cluster.member(0).context().grain(("hosted", "a"));
+    test.storage.after(|_| sleep(Duration::from_millis(100)).map(Ok));
+    test.change_generation().await;
+    tokio::time::advance(Duration::from_secs(3)).await;
+    actor.notify(Add { amount: 1 }).await.unwrap();
+    assert_eq!(actor.request::<_, Total>(Add { amount: 2 }).await, Ok(Total { value: 2 }));
+    test.await_turns(2).await;
+    assert_eq!(*test.observer.actor_starts.lock().unwrap(), 1);
 }
 
 #[tokio::test(start_paused = true)]
