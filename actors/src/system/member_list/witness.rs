@@ -66,7 +66,11 @@ impl RosterStore {
         tokio::select! {
             biased;
             outcome = self.perform_directly(member, operation) => outcome,
-            () = member.witness.next_proxy(), if is_read => OperationOutcome::Failed("no response".into()),
+            () = member.witness.next_proxy(), if is_read => {
+                let error = "no response".to_owned();
+                member.witness.set_read_error(Some(error.clone()));
+                OperationOutcome::Failed(error)
+            }
         }
     }
 
