@@ -72,6 +72,8 @@ pub(super) struct Context {
     pub(super) config: Config,
     pub(super) now: Timestamp,
     pub(super) phase: Phase,
+    /// Grains of this node have state that exists nowhere else.
+    pub(super) keeps_memory: bool,
     /// The lease of the majority rules has expired, so this node must not merge with another cluster.
     pub(super) may_be_evicted: bool,
     /// This node may have been dead for so long that others have forgotten it. It must not introduce itself again.
@@ -92,6 +94,7 @@ impl Context {
         Self {
             now: Timestamp::ZERO,
             phase: Phase::Idle,
+            keeps_memory: false,
             may_be_evicted: false,
             may_be_forgotten: false,
             is_witness_in_charge: false,

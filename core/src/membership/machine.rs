@@ -138,6 +138,14 @@ impl Membership {
         }
     }
 
+    /// Declares that grains of this node have state that exists nowhere else. While the witness is in charge, the node
+    /// then stays paused until it regains its lease or learns of its eviction. Otherwise, it stops after a stall if a
+    /// new cluster has replaced it.
+    #[doc(hidden)]
+    pub const fn keep_memory(&mut self) {
+        self.cx.keeps_memory = true;
+    }
+
     /// Reports that a seed accepts connections but does not answer in time. This happens when many nodes start at once,
     /// and extends the wait beyond the [`join_timeout`](Config::join_timeout).
     pub fn seed_is_busy(&mut self, now: Timestamp) {

@@ -103,6 +103,10 @@ impl Membership {
             self.joining.asked_by(joiner, &mut self.cx);
         }
 
+        if joiner.stage() >= Stage::Up && self.cx.table.get(joiner.id()).is_none() {
+            self.lease.met_cluster();
+        }
+
         let deferred = self.witness_refusal(joiner);
         let Self { cx, joining, partition, tombstones, .. } = self;
         let answer = match (Admission { cx, joining, partition, tombstones }).refusal(joiner).or(deferred) {

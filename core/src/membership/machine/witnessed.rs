@@ -36,21 +36,11 @@ pub(super) struct Witnessed {
     paused_since: Option<Timestamp>,
     /// The pause was reported with [`Event::Isolated`].
     is_reported: bool,
-    /// Set by [`Membership::keep_memory`].
-    keeps_memory: bool,
 }
 
 /// Methods for the driver of a node that hosts [`witness::KIND`](crate::membership::witness::KIND).
 #[doc(hidden)]
 impl Membership {
-    /// Declares that grains of this node have state that exists nowhere else. While the witness is in charge, the node
-    /// then stays paused until it regains its lease or learns of its eviction.
-    pub const fn keep_memory(&mut self) {
-        if let Some(witnessed) = &mut self.witnessed {
-            witnessed.keeps_memory = true;
-        }
-    }
-
     /// Whether all members use the witness, so that it alone decides on evictions.
     #[must_use]
     pub const fn is_witness_in_charge(&self) -> bool {
@@ -349,7 +339,7 @@ impl Membership {
             witnessed.is_reported = is_lasting;
             self.cx.out.event(if is_lasting { Event::Isolated } else { Event::IsolationEnded });
         }
-        let may_wait = witnessed.keeps_memory && self.cx.is_witness_in_charge;
+        let may_wait = self.cx.keeps_memory && self.cx.is_witness_in_charge;
         if !may_wait && now.since(since) >= config.quarantine_ttl {
             self.fence(Fence::of_witness(since));
         }

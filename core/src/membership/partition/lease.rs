@@ -19,6 +19,9 @@
 //!   and the rest have had time to report its death. Until then it neither sends nor accepts join requests.
 //! - Members that have died meanwhile still count towards that majority, because they may have evicted this node first.
 //!   If too many have, it stops as if it were cut off.
+//! - A node that is a majority by itself may have been replaced too, by seeds that have formed a new cluster. If it
+//!   [keeps memory](crate::membership::Membership::keep_memory) and no member answers, it first gives that cluster time
+//!   to contact it, and then stops. A merge would bring its older state back, or cost that cluster its memory.
 //!
 //! If the lease expired longer ago than members remember the dead, the node omits its own record from all messages.
 //! Otherwise members that have forgotten its death would treat it as a new member, and its old activations would run
@@ -35,11 +38,11 @@ use alloc::vec::Vec;
 use gristmill_messages::MemberId;
 
 use super::{Members, Partition, has_majority};
-use crate::member::MemberStatus;
 use crate::membership::context::{Context, Task};
 use crate::membership::detector::Detector;
 use crate::membership::protocol::event::Fence;
 use crate::membership::protocol::message::ProbeSequence;
+use crate::membership::table::record::Stage;
 use crate::time::Timestamp;
 
 #[derive(Debug, Default)]
@@ -67,6 +70,8 @@ struct Expiry {
     voters: Members,
     /// The members that have answered since the expiry was noticed.
     answered: BTreeSet<MemberId>,
+    /// A member of another cluster has contacted this node since then.
+    has_met_cluster: bool,
 }
 
 impl Lease {
@@ -97,12 +102,24 @@ impl Lease {
     /// Returns whether the lease has expired. This must precede each input, which may remove members.
     pub(crate) fn check_expiry(&mut self, partition: &Partition, detector: &Detector, cx: &mut Context) -> bool {
         if self.expiry.is_none() && cx.now >= self.until {
-            let voters = partition.members.clone();
-            self.expiry = Some(Expiry { noticed_at: cx.now, members: self.members, voters, answered: BTreeSet::new() });
+            self.expiry = Some(Expiry {
+                noticed_at: cx.now,
+                members: self.members,
+                voters: partition.members.clone(),
+                answered: BTreeSet::new(),
+                has_met_cluster: false,
+            });
             self.mark = Mark { last_ping: detector.last(), at: cx.now };
             cx.timers.schedule(Task::Lease, cx.now);
         }
         self.expiry.is_some()
+    }
+
+    /// Handles a join request from a member of another cluster.
+    pub(crate) const fn met_cluster(&mut self) {
+        if let Some(expiry) = &mut self.expiry {
+            expiry.has_met_cluster = true;
+        }
     }
 
     /// Handles an ack.
@@ -182,17 +199,23 @@ impl Lease {
 }
 
 impl Expiry {
-    /// Whether this node may have been evicted by members that have forgotten that, or that have died since.
+    /// Whether others may have taken over this node's grains, although no member can report its death.
     fn may_be_replaced(&self, cx: &Context) -> bool {
         let is_remembered = !self.answered.is_empty() && 2 * (self.answered.len() + 1) > self.members;
         let is_forgotten = cx.may_be_forgotten && !is_remembered && !cx.table.others().is_empty();
-        is_forgotten || !self.has_majority(cx, |member| member == cx.me() || cx.table.get_live(member).is_some())
+        let is_alive = |member| member == cx.me() || cx.table.get_live(member).is_some();
+        is_forgotten || !self.has_majority(cx, is_alive) || self.has_met_cluster && self.yields_to_cluster(cx)
     }
 
-    /// Whether the selected members are a majority of the voters. One that has left gracefully no longer counts.
+    /// With `Downing::Off` there are no voters, and clusters always merge.
+    fn yields_to_cluster(&self, cx: &Context) -> bool {
+        cx.keeps_memory && self.answered.is_empty() && !self.voters.is_empty()
+    }
+
+    /// Whether the selected members are a majority of the voters. One that has begun to leave no longer counts.
     fn has_majority(&self, cx: &Context, are_among: impl Fn(MemberId) -> bool) -> bool {
         let mut voters = self.voters.clone();
-        voters.retain(|member, _| cx.table.get(*member).is_none_or(|it| it.status() != MemberStatus::Removed));
+        voters.retain(|member, _| cx.table.get(*member).is_none_or(|record| record.stage() < Stage::Leaving));
         has_majority(&voters, are_among)
     }
 
@@ -200,8 +223,13 @@ impl Expiry {
     fn is_over(&self, partition: &Partition, cx: &Context) -> bool {
         let has_answered = |member| member == cx.me() || self.answered.contains(&member);
         let have_all = cx.table.live().all(|record| has_answered(record.id()));
-        let had_time = cx.now.since(self.noticed_at) >= cx.config.probe_timeout;
+        let waited = cx.now.since(self.noticed_at);
+        let has_waited = if self.yields_to_cluster(cx) {
+            waited >= cx.config.probe_timeout.max(cx.config.contact_interval * 2)
+        } else {
+            have_all || waited >= cx.config.probe_timeout
+        };
         let has_majority = || partition.has_majority(has_answered) && self.has_majority(cx, has_answered);
-        (have_all || had_time) && has_majority() && !self.may_be_replaced(cx)
+        has_waited && has_majority() && !self.may_be_replaced(cx)
     }
 }

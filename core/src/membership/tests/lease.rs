@@ -140,13 +140,36 @@ fn members_that_die_during_a_stall_still_count() {
 
 #[test]
 fn members_that_leave_during_a_stall_do_not_count() {
-    let mut node = among(2..=3);
-    node.timer = node.timer.map(|(_, epoch)| (at(30_000), epoch));
-    for member in [B, C] {
-        node.receive(30_000, member, vec![record(member, 0, Stage::Removed)], Body::Gossip);
+    // A leaving member that cannot reach this node is fenced before its farewell.
+    for stage in [Stage::Leaving, Stage::Removed] {
+        let mut node = among(2..=3);
+        node.timer = node.timer.map(|(_, epoch)| (at(30_000), epoch));
+        for member in [B, C] {
+            node.receive(30_000, member, vec![record(member, 0, stage)], Body::Gossip);
+            node.fail(30_000, member, SendFailure::Superseded { by: MemberId::new(member.bits() + 10) });
+        }
+        node.run_with(30_000, 50_000, &[]);
+        assert!(lease(&node) > at(50_000), "{stage:?}");
     }
-    node.run_with(30_000, 50_000, &[]);
-    assert!(lease(&node) > at(50_000));
+}
+
+#[test]
+fn lone_node_with_memory_yields_to_a_newer_cluster() {
+    let joining = record(D, 0, Stage::Joining);
+    let cases = [(true, up(D), Phase::Stopped), (true, joining, Phase::Up), (false, up(D), Phase::Up)];
+    for (keeps_memory, sender, phase) in cases {
+        let mut node = among(2..=2);
+        if keeps_memory {
+            node.membership.keep_memory();
+        }
+        node.timer = node.timer.map(|(_, epoch)| (at(30_000), epoch));
+        node.fail(30_000, B, SendFailure::Superseded { by: D });
+        node.run_with(30_000, 30_700, &[]);
+        assert_eq!(lease(&node) > at(30_700), !keeps_memory);
+        node.request(30_700, sender);
+        node.run_with(30_750, 50_000, &[]);
+        assert_eq!(node.membership.phase(), phase);
+    }
 }
 
 #[test]

@@ -179,3 +179,38 @@ fn member_that_outlives_its_cluster_in_a_stall_stops() {
         assert_eq!(visit_on(world, 0).await, 2);
     });
 }
+
+#[test]
+fn older_member_that_a_seed_has_replaced_in_a_stall_stops() {
+    for builder in [World::builder().without_witness(), World::builder().without_database()] {
+        run_once(builder, 1, async |world| {
+            let [rooms, _] = kinds();
+            world.start(2, [rooms]).await;
+            let visit_all = async || world.spawn_on(1, async |context| visit(&context).await).await.unwrap();
+            for _ in 0..3 {
+                visit_all().await;
+                sleep(SECOND).await;
+            }
+            world.inject(Fault::new(Action::Stall, 0, 40 * SECOND));
+            sleep(35 * SECOND).await;
+            assert_eq!(visit_all().await, [1; GRAINS]);
+            sleep(25 * SECOND).await;
+            assert_eq!(visit_all().await, [2; GRAINS]);
+        });
+    }
+}
+
+#[test]
+fn shutdown_during_a_stall_does_not_stop_the_stalled_member() {
+    run_once(World::builder().without_witness(), 1, async |world| {
+        world.start(2, kinds()).await;
+        sleep(3 * SECOND).await;
+        let id = async || world.spawn_on(1, async |context| context.id()).await.unwrap();
+        let before = id().await;
+        world.inject(Fault::new(Action::Stall, 1, 7 * SECOND));
+        sleep(SECOND / 2).await;
+        world.inject(Fault::new(Action::Restart, 0, 3600 * SECOND));
+        sleep(30 * SECOND).await;
+        assert_eq!(id().await, before);
+    });
+}
