@@ -199,8 +199,8 @@ impl ClusterContext {
     #[must_use]
     pub fn __has_unsaved_state(&self) -> bool {
         let node = self.current_node();
-        let has_last_turn = || !node.activations.matching(|handle| handle.ending().has_begun_hook()).is_empty();
-        node.telemetry.metrics.unsaved_state_age.oldest().is_some() || has_last_turn()
+        let has_begun_hook = || !node.activations.matching(|handle| handle.ending().has_begun_hook()).is_empty();
+        node.telemetry.metrics.unsaved_state_age.oldest().is_some() || has_begun_hook()
     }
 
     /// Sends a request to a system actor. If a withdrawal has stopped it, that of the next instance is asked.

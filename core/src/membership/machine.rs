@@ -139,8 +139,8 @@ impl Membership {
     }
 
     /// Declares that grains of this node have state that exists nowhere else. While the witness is in charge, the node
-    /// then stays paused until it regains its lease or learns of its eviction. Otherwise, it stops after a stall if a
-    /// new cluster has replaced it.
+    /// then stays paused until it regains its lease or learns of its eviction. Otherwise, it stops if a new cluster
+    /// contacts it after a stall.
     #[doc(hidden)]
     pub const fn keep_memory(&mut self) {
         self.cx.keeps_memory = true;

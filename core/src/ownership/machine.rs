@@ -265,8 +265,9 @@ impl Ownership {
         self.is_failing = false;
         let scope = self.observe(environment, &reading, is_joined);
         self.discard(scope, &mut poll, out);
-        if poll.discarded.is_some() && !is_joined && matches!(self.phase, Phase::Challenging(_)) {
-            // Another serving cluster has won the challenge. It learns of this one from the conflict of a new one.
+        let has_lost_challenge = poll.discarded.is_some() && !is_joined && matches!(self.phase, Phase::Challenging(_));
+        if has_lost_challenge {
+            // A new challenge tells the winner that this cluster has served beside it.
             self.phase = Phase::Unknown;
         }
 
@@ -332,9 +333,9 @@ impl Ownership {
     /// Conflicts are counted per generation, so `own` gets none of the stored ones.
     fn start_generation(&mut self, own: &mut Owners, stored: &Owners, is_joined: bool) {
         own.generation = self.rng.random_range(FIRST_GENERATION + 1..=u64::MAX);
-        // Their successors have counted a conflict in case the owners are alive, but they have not answered.
-        let is_void = stored.is_challenge_counted && !is_joined;
-        if stored.serving_conflicts() <= u64::from(is_void) {
+        // An expired challenge voids the conflict that the owners' successors have counted for it.
+        let has_void_conflict = stored.is_challenge_counted && !is_joined;
+        if stored.serving_conflicts() <= u64::from(has_void_conflict) {
             own.spared_generation = stored.generation;
         }
     }

@@ -98,7 +98,7 @@ impl Cell {
         grain.run_turns(self).await
     }
 
-    /// `None` if the activation was discarded while it waited, because `on_activate` could act on an outdated state.
+    /// `None` if no turn may begin any more. After a discard, `on_activate` could act on an outdated state.
     pub(super) async fn make_grain(&self) -> Option<Result<Result<Box<dyn AnyGrain>, GrainError>, Interruption>> {
         self.await_lease().await;
         if !self.may_begin_turn() {

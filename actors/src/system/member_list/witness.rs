@@ -60,7 +60,7 @@ impl RosterStore {
         outcome
     }
 
-    /// A read that hangs ends when a proxy arrives, whose challenge would not wait for the timeout.
+    /// Ends a hanging read when a proxy arrives. The proxy's challenge could expire before the read times out.
     async fn perform_without_proxy(&self, member: &Node, operation: Operation) -> OperationOutcome {
         let is_read = operation == Operation::Load;
         tokio::select! {

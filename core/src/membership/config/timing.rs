@@ -68,6 +68,12 @@ impl Config {
         self.quiet_after() + self.fence_after(1)
     }
 
+    /// How long a node that has stalled waits for another cluster to contact it. Its lease is renewed from the start of
+    /// that wait, and must outlast it.
+    pub(crate) fn contact_time(&self, members: usize) -> Duration {
+        (self.contact_interval * 2).min(self.lease(members) / 2).max(self.probe_timeout)
+    }
+
     /// The lease duration: three quarters of the minimum suspicion timeout. With the default timing it is 6.4 s for up
     /// to 10 members and 32 s for 1,000, about the time that a cut-off node takes to stop; with
     /// [`Downing::Off`] it is 3 s.

@@ -18,10 +18,10 @@
 //! - Once the lease has expired, this node may be dead. It pings all members, and resumes when a majority has answered
 //!   and the rest have had time to report its death. Until then it neither sends nor accepts join requests.
 //! - Members that have died meanwhile still count towards that majority, because they may have evicted this node first.
-//!   If too many have, it stops as if it were cut off.
+//!   If too many have, it stops as if it were cut off. Those that have begun to leave do not count.
 //! - A node that is a majority by itself may have been replaced too, by seeds that have formed a new cluster. If it
-//!   [keeps memory](crate::membership::Membership::keep_memory) and no member answers, it first gives that cluster time
-//!   to contact it, and then stops. A merge would bring its older state back, or cost that cluster its memory.
+//!   [keeps memory](crate::membership::Membership::keep_memory) and no member answers, it waits briefly, and stops if
+//!   such a cluster contacts it. A merge would bring its older state back, or cost that cluster its memory.
 //!
 //! If the lease expired longer ago than members remember the dead, the node omits its own record from all messages.
 //! Otherwise members that have forgotten its death would treat it as a new member, and its old activations would run
@@ -38,6 +38,7 @@ use alloc::vec::Vec;
 use gristmill_messages::MemberId;
 
 use super::{Members, Partition, has_majority};
+use crate::membership::config::Downing;
 use crate::membership::context::{Context, Task};
 use crate::membership::detector::Detector;
 use crate::membership::protocol::event::Fence;
@@ -99,7 +100,7 @@ impl Lease {
         self.extend(cx.now, detector, cx);
     }
 
-    /// Returns whether the lease has expired. This must precede each input, which may remove members.
+    /// Records an expiry, and returns whether one is unresolved. Call it before each input, which may remove voters.
     pub(crate) fn check_expiry(&mut self, partition: &Partition, detector: &Detector, cx: &mut Context) -> bool {
         if self.expiry.is_none() && cx.now >= self.until {
             self.expiry = Some(Expiry {
@@ -166,6 +167,9 @@ impl Lease {
         detector: &mut Detector,
         cx: &mut Context,
     ) -> Result<(), Fence> {
+        // After a second stall, this input may have renewed the lease from a time that is too long ago.
+        self.check_expiry(partition, detector, cx);
+
         let me = cx.me();
         let asked = match &self.expiry {
             None if partition.has_majority(|member| member == me) => {
@@ -203,33 +207,36 @@ impl Expiry {
     fn may_be_replaced(&self, cx: &Context) -> bool {
         let is_remembered = !self.answered.is_empty() && 2 * (self.answered.len() + 1) > self.members;
         let is_forgotten = cx.may_be_forgotten && !is_remembered && !cx.table.others().is_empty();
-        let is_alive = |member| member == cx.me() || cx.table.get_live(member).is_some();
-        is_forgotten || !self.has_majority(cx, is_alive) || self.has_met_cluster && self.yields_to_cluster(cx)
+        let has_lost_majority = !self.has_former_majority(cx, |member| cx.table.get_live(member).is_some());
+        let is_replaced = self.has_met_cluster && self.would_yield(cx);
+        is_forgotten || has_lost_majority || is_replaced
     }
 
-    /// With `Downing::Off` there are no voters, and clusters always merge.
-    fn yields_to_cluster(&self, cx: &Context) -> bool {
-        cx.keeps_memory && self.answered.is_empty() && !self.voters.is_empty()
+    /// Whether this node stops if another cluster contacts it.
+    fn would_yield(&self, cx: &Context) -> bool {
+        cx.keeps_memory && self.answered.is_empty() && cx.config.downing != Downing::Off
     }
 
-    /// Whether the selected members are a majority of the voters. One that has begun to leave no longer counts.
-    fn has_majority(&self, cx: &Context, are_among: impl Fn(MemberId) -> bool) -> bool {
+    /// Whether the selected members are a majority of the voters. A peer that has begun to leave no longer counts.
+    fn has_former_majority(&self, cx: &Context, are_among: impl Fn(MemberId) -> bool) -> bool {
+        let is_staying = |member| cx.table.get(member).is_none_or(|record| record.stage() < Stage::Leaving);
         let mut voters = self.voters.clone();
-        voters.retain(|member, _| cx.table.get(*member).is_none_or(|record| record.stage() < Stage::Leaving));
+        voters.retain(|member, _| *member == cx.me() || is_staying(*member));
         has_majority(&voters, are_among)
     }
 
     /// Whether enough members have answered.
     fn is_over(&self, partition: &Partition, cx: &Context) -> bool {
         let has_answered = |member| member == cx.me() || self.answered.contains(&member);
-        let have_all = cx.table.live().all(|record| has_answered(record.id()));
         let waited = cx.now.since(self.noticed_at);
-        let has_waited = if self.yields_to_cluster(cx) {
-            waited >= cx.config.probe_timeout.max(cx.config.contact_interval * 2)
+        let has_waited = if self.would_yield(cx) {
+            waited >= cx.config.contact_time(cx.table.size())
         } else {
-            have_all || waited >= cx.config.probe_timeout
+            waited >= cx.config.probe_timeout || cx.table.live().all(|record| has_answered(record.id()))
         };
-        let has_majority = || partition.has_majority(has_answered) && self.has_majority(cx, has_answered);
-        has_waited && has_majority() && !self.may_be_replaced(cx)
+        has_waited
+            && partition.has_majority(has_answered)
+            && self.has_former_majority(cx, has_answered)
+            && !self.may_be_replaced(cx)
     }
 }

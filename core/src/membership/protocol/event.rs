@@ -80,7 +80,7 @@ pub enum Event {
         /// The sender.
         member: MemberId,
     },
-    /// This node cannot reach a majority and must stop serving; the machine has stopped.
+    /// This node cannot reach a majority, or may have been replaced. It must stop serving; the machine has stopped.
     Fenced(Fence),
     /// This node was declared dead and must stop serving; the machine has stopped.
     Evicted {
@@ -270,7 +270,8 @@ pub enum SeedFailure {
     /// A partition cut the seed off from its cluster, and it is waiting for the other members.
     #[error("cut off from its cluster")]
     CutOff,
-    /// The seed cannot reach a majority of its cluster, or does not find this node in the roster of its witness.
+    /// The seed cannot reach a majority of its cluster, or does not find this node in the roster of its witness. One
+    /// that has stalled also answers this until it has resumed.
     #[error("cannot reach a majority of its cluster, or does not find this node in its witness")]
     Undecided,
     /// The seed rejects this node.

@@ -130,7 +130,7 @@ pub enum JoinAnswer {
     },
     /// The responder is not up itself.
     NotReady,
-    /// The responder is up, but cannot reach a majority and admits no members.
+    /// The responder is up, but admits no members: it cannot reach a majority, or its lease has expired.
     Undecided,
     /// The responder was cut off and is searching for a cluster itself.
     CutOff {

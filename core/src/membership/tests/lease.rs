@@ -183,3 +183,39 @@ fn node_without_a_lease_merges_with_no_cluster() {
     node.run_with(30_000, 31_000, &[C]);
     assert!(matches!(node.request(31_000, up(D)), JoinAnswer::Accepted { .. }));
 }
+
+#[test]
+fn only_a_node_that_no_member_answers_yields() {
+    let merging = Config { downing: Downing::Off, ..Config::lan() };
+    for (config, answering) in [(Config::lan(), &[B][..]), (merging, &[])] {
+        let mut node = Node::with(config).among([up(B)]);
+        node.membership.keep_memory();
+        node.timer = node.timer.map(|(_, epoch)| (at(30_000), epoch));
+        node.request(30_000, up(D));
+        node.run_with(30_000, 50_000, answering);
+        assert!(lease(&node) > at(50_000));
+    }
+}
+
+#[test]
+fn second_stall_repeats_the_wait_for_a_cluster() {
+    let mut node = among(2..=2);
+    node.membership.keep_memory();
+    node.timer = node.timer.map(|(_, epoch)| (at(20_000), epoch));
+    node.run_to(20_000);
+    node.timer = node.timer.map(|(_, epoch)| (at(60_000), epoch));
+    node.run_to(60_000);
+    assert!(lease(&node) < at(60_000));
+    node.run_with(60_050, 62_000, &[]);
+    assert!(lease(&node) > at(62_000));
+}
+
+#[test]
+fn node_that_leaves_after_a_stall_keeps_its_vote() {
+    let mut node = among(2..=2);
+    node.timer = node.timer.map(|(_, epoch)| (at(30_000), epoch));
+    node.fail(30_000, B, SendFailure::Superseded { by: D });
+    node.input(30_000, Input::Leave);
+    node.run_with(30_000, 40_000, &[]);
+    assert!(lease(&node) > at(40_000));
+}
