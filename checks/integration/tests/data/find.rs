@@ -147,7 +147,11 @@ async fn an_index_is_built_while_grains_change(database: &Database) {
     let old = cluster.add_member_with(|config| config.kind(house())).await;
     cluster.eventually("the kind is known", TestCluster::all_agree).await;
     let end_at = async |lot: u64, ends| AuctionClient::new(&context, lot.to_string()).end_at(ends).await.map(|()| ends);
-    let mut ends = try_join_all((0..GRAINS).map(|lot| end_at(lot, lot + 1))).await.unwrap();
+    // A busy machine would shed some of the calls if they all began at once.
+    let mut ends = Vec::new();
+    for first in (0..GRAINS).step_by(50) {
+        ends.extend(try_join_all((first..first + 50).map(|lot| end_at(lot, lot + 1))).await.unwrap());
+    }
 
     let is_built = Cell::new(false);
     let changes = ends.iter_mut().zip(0..).step_by(20).map(async |(ends, lot)| {
