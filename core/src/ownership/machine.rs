@@ -369,8 +369,10 @@ impl Ownership {
         }
 
         let known = self.last_generation.replace(generation);
-        // Both sides of a partition have the same generation, so it proves nothing about the time of a stall.
-        let is_unproven = generation == 0 || self.is_paused();
+        // Both sides of a partition have the same generation, so it proves nothing about the time of a stall. There is
+        // no other side while the witness lists the member.
+        let is_only_cluster = environment.has_witness && reading.owners.has_witness && !environment.may_be_dead;
+        let is_unproven = generation == 0 || self.is_paused() && !is_only_cluster;
         let has_changed = known != Some(generation) || is_unproven && self.displacement.is_none();
         // The witness has stopped the previous owners before it admitted this member.
         let follows_owners = known.is_none() && environment.has_witness && reading.owners.has_witness;

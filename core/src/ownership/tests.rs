@@ -147,6 +147,20 @@ fn witness_replaces_other_owners_without_a_challenge() {
 }
 
 #[test]
+fn witness_vouches_for_a_stall_in_the_same_generation() {
+    for (has_witness, generation, discards) in [(true, 7, 0), (true, 8, 1), (false, 7, 1)] {
+        let mut member = Fixture::unstarted(Owners { has_witness, ..record_of(5, 7) });
+        member.has_witness = has_witness;
+        member.tick(0);
+        // The last of the named owners has left during the stall.
+        member.record = Owners { members: Vec::new(), has_witness, ..record_of(3, generation) };
+        member.tick(10);
+        assert!(member.record.is_joined(&topology(5)));
+        assert_eq!((member.precautions, member.discards), (0, discards), "{has_witness}, {generation}");
+    }
+}
+
+#[test]
 fn eviction_by_the_own_cluster_is_no_conflict() {
     let cases = [(true, false, 7, 0), (true, false, 8, 1), (false, false, 7, 1), (true, true, 7, 1)];
     for (has_witness, was_down, generation, conflicts) in cases {
