@@ -209,7 +209,7 @@ fn shutdown_during_a_stall_does_not_stop_the_stalled_member() {
         let before = id().await;
         world.inject(Fault::new(Action::Stall, 1, 7 * SECOND));
         sleep(SECOND / 2).await;
-        world.inject(Fault::new(Action::Restart, 0, 3600 * SECOND));
+        world.inject(Fault::new(Action::Restart, 0, SECOND));
         sleep(30 * SECOND).await;
         assert_eq!(id().await, before);
     });
