@@ -5,6 +5,7 @@ mod layers;
 mod schema;
 mod select;
 mod steps;
+mod supervision;
 
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
