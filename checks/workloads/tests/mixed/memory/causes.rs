@@ -103,7 +103,16 @@ impl End<'_> {
         let is_taken_over = !is_tracker
             && self.follows_a_start_in_an_outage()
             && transit::is_discarded(self.history, self.activation.grain, &period);
-        cause.or(is_taken_over.then_some(Cause::Takeover))
+        let is_replaced = !is_tracker && self.overlaps_in_a_split_brain();
+        cause.or(is_taken_over.then_some(Cause::Takeover)).or(is_replaced.then_some(Cause::Replaced))
+    }
+
+    /// Neither side of a split brain can know whether the other's activation has had a turn.
+    fn overlaps_in_a_split_brain(&self) -> bool {
+        let Activation { grain, process, .. } = *self.activation;
+        let overlaps = |it: &Activation| it.began < self.life.end && it.ended.is_none_or(|end| end > self.life.start);
+        let mut others = self.history.activations.iter().filter(|it| it.grain == grain && it.process != process);
+        others.any(|it| overlaps(it) && self.history.may_be_split([process.host, it.process.host], &self.life))
     }
 
     fn own_commits(&self) -> impl Iterator<Item = OwnCommit<'_>> {
