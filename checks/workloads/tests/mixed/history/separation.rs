@@ -95,8 +95,16 @@ impl History {
         })
     }
 
-    /// Whether a fault separates a host from all other members at this moment.
+    /// Whether faults separate a host from all other members at this moment. It does not matter which side they name.
     pub(crate) fn is_isolated(&self, host: Host, at: Moment) -> bool {
+        let moment = at..at;
+        let others = self.processes_during(&moment).map(|process| process.host);
+        let others = Vec::from_iter(others.filter(|other| ![host, Host::Client].contains(other)));
+        self.is_partitioned(host, at)
+            || !others.is_empty() && others.iter().all(|other| self.is_partitioned(*other, at))
+    }
+
+    fn is_partitioned(&self, host: Host, at: Moment) -> bool {
         self.faults().any(|fault| {
             matches!(fault.action, Action::Partition | Action::Disconnect)
                 && Host::Member(fault.member) == host
