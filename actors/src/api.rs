@@ -48,7 +48,9 @@ pub mod durable {
     pub use crate::grain::durable::recurrence::Recurrence;
     pub use crate::grain::durable::turn::{Later, Sent};
     #[cfg(feature = "serde")]
-    pub use crate::grain::struct_grain::{Job, JobCall, StepContext, StepError};
+    pub use crate::grain::struct_grain::{
+        ChildError, Job, JobCall, JobCount, JobLimit, QueueName, StepContext, StepError,
+    };
     pub use crate::persistence::{DurableCall, DurableCallPage, DurableCalls, RefusedCall};
     #[doc(inline)]
     pub use gristmill_core::transaction::DurableCallStatus;

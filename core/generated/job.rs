@@ -132,6 +132,223 @@ impl ::prost::Name for EndWaitCommand {
         "/gristmill.job.EndWaitCommand".into()
     }
 }
+/// The value of the row of a queue, or of the row for all queues of a grain. Fields are only ever added.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StoredQueue {
+    /// Absent for the default queue, and for the grain.
+    #[prost(string, optional, tag = "1")]
+    pub name: ::core::option::Option<::prost::alloc::string::String>,
+    /// The number of queued jobs.
+    #[prost(uint64, tag = "2")]
+    pub length: u64,
+    /// No queued job has a lower number.
+    #[prost(uint64, tag = "3")]
+    pub start: u64,
+    /// All queued jobs have lower numbers.
+    #[prost(uint64, tag = "4")]
+    pub end: u64,
+    /// The time since which the first of them has waited, or 0 if that has yet to be read.
+    #[prost(uint64, tag = "5")]
+    pub since: u64,
+    /// When the last step under a rate has begun, or a later time.
+    #[prost(uint64, tag = "6")]
+    pub last_step: u64,
+    /// An operator has paused it.
+    #[prost(bool, tag = "7")]
+    pub is_paused: bool,
+    /// What its jobs wait for.
+    #[prost(enumeration = "Binding", tag = "8")]
+    pub binding: i32,
+    /// That is a limit of the grain, and not of this queue.
+    #[prost(bool, tag = "9")]
+    pub is_bound_by_grain: bool,
+}
+impl ::prost::Name for StoredQueue {
+    const NAME: &'static str = "StoredQueue";
+    const PACKAGE: &'static str = "gristmill.job";
+    fn full_name() -> ::prost::alloc::string::String {
+        "gristmill.job.StoredQueue".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/gristmill.job.StoredQueue".into()
+    }
+}
+/// The message of the scheduled call `+queue`: what the rows of its grain's queues have in common.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueueSummary {
+    /// One for each binding limit.
+    #[prost(message, repeated, tag = "1")]
+    pub groups: ::prost::alloc::vec::Vec<QueueGroup>,
+}
+impl ::prost::Name for QueueSummary {
+    const NAME: &'static str = "QueueSummary";
+    const PACKAGE: &'static str = "gristmill.job";
+    fn full_name() -> ::prost::alloc::string::String {
+        "gristmill.job.QueueSummary".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/gristmill.job.QueueSummary".into()
+    }
+}
+/// Queues that wait for the same sort of limit.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueGroup {
+    /// The kind of their grains. Empty in a row.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    /// The limit.
+    #[prost(enumeration = "Binding", tag = "2")]
+    pub binding: i32,
+    /// Their number.
+    #[prost(uint64, tag = "3")]
+    pub queues: u64,
+    /// The number of their queued jobs.
+    #[prost(uint64, tag = "4")]
+    pub length: u64,
+    /// The time since which the oldest of these has waited, or 0.
+    #[prost(uint64, tag = "5")]
+    pub since: u64,
+    /// The name of that job's grain. Empty in a row.
+    #[prost(string, tag = "6")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for QueueGroup {
+    const NAME: &'static str = "QueueGroup";
+    const PACKAGE: &'static str = "gristmill.job";
+    fn full_name() -> ::prost::alloc::string::String {
+        "gristmill.job.QueueGroup".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/gristmill.job.QueueGroup".into()
+    }
+}
+/// An operator's command to pause or resume jobs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Pause {
+    /// Absent for all jobs of the grain.
+    #[prost(string, optional, tag = "1")]
+    pub queue: ::core::option::Option<::prost::alloc::string::String>,
+    /// False to resume them.
+    #[prost(bool, tag = "2")]
+    pub is_paused: bool,
+}
+impl ::prost::Name for Pause {
+    const NAME: &'static str = "Pause";
+    const PACKAGE: &'static str = "gristmill.job";
+    fn full_name() -> ::prost::alloc::string::String {
+        "gristmill.job.Pause".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/gristmill.job.Pause".into()
+    }
+}
+/// A request for a page of queues.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueQuery {
+    /// Selects the grains of this kind.
+    #[prost(string, optional, tag = "1")]
+    pub kind: ::core::option::Option<::prost::alloc::string::String>,
+    /// Selects one of them.
+    #[prost(string, optional, tag = "2")]
+    pub name: ::core::option::Option<::prost::alloc::string::String>,
+    /// The `next` of the previous page; empty for the first.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub after: ::prost::bytes::Bytes,
+    /// The size of the page.
+    #[prost(uint32, tag = "4")]
+    pub limit: u32,
+}
+impl ::prost::Name for QueueQuery {
+    const NAME: &'static str = "QueueQuery";
+    const PACKAGE: &'static str = "gristmill.job";
+    fn full_name() -> ::prost::alloc::string::String {
+        "gristmill.job.QueueQuery".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/gristmill.job.QueueQuery".into()
+    }
+}
+/// A page, which may be short or empty although it is not the last.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueuePage {
+    /// By grain. The entry for a whole grain precedes those of its queues.
+    #[prost(message, repeated, tag = "1")]
+    pub queues: ::prost::alloc::vec::Vec<ListedQueue>,
+    /// Absent on the last page.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub next: ::core::option::Option<::prost::bytes::Bytes>,
+}
+impl ::prost::Name for QueuePage {
+    const NAME: &'static str = "QueuePage";
+    const PACKAGE: &'static str = "gristmill.job";
+    fn full_name() -> ::prost::alloc::string::String {
+        "gristmill.job.QueuePage".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/gristmill.job.QueuePage".into()
+    }
+}
+/// A queue, or all queues of a grain, as operators see it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListedQueue {
+    /// Its grain.
+    #[prost(message, required, tag = "1")]
+    pub grain: ClusterIdentity,
+    /// It stands for all queues of the grain.
+    #[prost(bool, tag = "2")]
+    pub is_whole_grain: bool,
+    /// Absent for the default queue, and for the grain.
+    #[prost(string, optional, tag = "3")]
+    pub name: ::core::option::Option<::prost::alloc::string::String>,
+    /// The number of queued jobs.
+    #[prost(uint64, tag = "4")]
+    pub queued: u64,
+    /// The number of open jobs.
+    #[prost(uint64, tag = "5")]
+    pub open: u64,
+    /// The time since which the oldest queued job has waited.
+    #[prost(uint64, optional, tag = "6")]
+    pub since: ::core::option::Option<u64>,
+    /// What its jobs wait for.
+    #[prost(enumeration = "Binding", tag = "7")]
+    pub binding: i32,
+    /// That is a limit of the grain.
+    #[prost(bool, tag = "8")]
+    pub is_bound_by_grain: bool,
+    /// An operator has paused it.
+    #[prost(bool, tag = "9")]
+    pub is_paused: bool,
+}
+impl ::prost::Name for ListedQueue {
+    const NAME: &'static str = "ListedQueue";
+    const PACKAGE: &'static str = "gristmill.job";
+    fn full_name() -> ::prost::alloc::string::String {
+        "gristmill.job.ListedQueue".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/gristmill.job.ListedQueue".into()
+    }
+}
+/// An operator's command to pause or resume the jobs of a grain.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PauseCommand {
+    /// The grain.
+    #[prost(message, required, tag = "1")]
+    pub grain: ClusterIdentity,
+    /// What to do.
+    #[prost(message, required, tag = "2")]
+    pub pause: Pause,
+}
+impl ::prost::Name for PauseCommand {
+    const NAME: &'static str = "PauseCommand";
+    const PACKAGE: &'static str = "gristmill.job";
+    fn full_name() -> ::prost::alloc::string::String {
+        "gristmill.job.PauseCommand".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/gristmill.job.PauseCommand".into()
+    }
+}
 /// What a record says about its step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -181,6 +398,63 @@ impl StepEvent {
             "STEP_EVENT_DEADLINE_PASSED" => Some(Self::DeadlinePassed),
             "STEP_EVENT_DROPPED" => Some(Self::Dropped),
             "STEP_EVENT_PATCHED" => Some(Self::Patched),
+            _ => None,
+        }
+    }
+}
+/// The limit that the jobs of a queue wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Binding {
+    /// They wait for none.
+    None = 0,
+    /// `JobLimit::concurrency`.
+    Concurrency = 1,
+    /// `JobLimit::rate`.
+    Rate = 2,
+    /// `JobLimit::max_open`.
+    MaxOpen = 3,
+    /// `JobLimit::not_before`.
+    NotBefore = 4,
+    /// The program has set a limit of zero.
+    Paused = 5,
+    /// An operator has paused them.
+    PausedByOperator = 6,
+    /// The method that returns the limit has failed.
+    LimitFailed = 7,
+    /// The grain has too many open jobs that wait or fail.
+    OpenJobs = 8,
+}
+impl Binding {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::None => "BINDING_NONE",
+            Self::Concurrency => "BINDING_CONCURRENCY",
+            Self::Rate => "BINDING_RATE",
+            Self::MaxOpen => "BINDING_MAX_OPEN",
+            Self::NotBefore => "BINDING_NOT_BEFORE",
+            Self::Paused => "BINDING_PAUSED",
+            Self::PausedByOperator => "BINDING_PAUSED_BY_OPERATOR",
+            Self::LimitFailed => "BINDING_LIMIT_FAILED",
+            Self::OpenJobs => "BINDING_OPEN_JOBS",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "BINDING_NONE" => Some(Self::None),
+            "BINDING_CONCURRENCY" => Some(Self::Concurrency),
+            "BINDING_RATE" => Some(Self::Rate),
+            "BINDING_MAX_OPEN" => Some(Self::MaxOpen),
+            "BINDING_NOT_BEFORE" => Some(Self::NotBefore),
+            "BINDING_PAUSED" => Some(Self::Paused),
+            "BINDING_PAUSED_BY_OPERATOR" => Some(Self::PausedByOperator),
+            "BINDING_LIMIT_FAILED" => Some(Self::LimitFailed),
+            "BINDING_OPEN_JOBS" => Some(Self::OpenJobs),
             _ => None,
         }
     }

@@ -41,7 +41,8 @@ use syn::Item;
 /// | `Result<T, CallError>` | a failure, which a retry may resolve |
 /// | `Result<T, CallError<E>>` | either |
 ///
-/// A stream may be the `T` of any of these, and so may its items, with the same `E`. The `T` of a job is `()`.
+/// A stream may be the `T` of any of these, and so may its items, with the same `E`. Only a parent job receives the `T`
+/// of a job.
 ///
 /// The names of the type, its methods and their parameters are stored and sent. `docs/guide/changing.md` in the
 /// repository has the rules for changing them.
@@ -52,6 +53,7 @@ use syn::Item;
 /// | `#[call(self_only)]` | accepts only calls of the grain itself, through `me()` |
 /// | `#[call(subscriber)]` | handles the messages of topics that have the type of its one argument |
 /// | `#[call(write_behind)]` | answers this change from memory, and stores it within `Kind::write_behind_delay`, so **a crash can lose it**. It still commits first if it has a durable effect or an idempotency key, or is a durable call |
+/// | `#[call(job_limit)]` | queues the jobs of the grain, and returns their `JobLimit`. It takes `&self` and, for queues, an `Option` of their name. It is not on the client |
 /// | `#[call(on_activate)]` | runs this change before anything else in each activation. It has no arguments, and is not on the client |
 /// | `#[call(on_deactivate)]` | runs this change at each planned end of an activation. It may take a `DeactivationReason`, and is not on the client |
 /// | `#[call(prost = "pay")]` | serves the calls of a trait grain's `pay`. The method takes at most one prost message, returns one, and is not on the client |

@@ -6,6 +6,7 @@ mod contract;
 mod duplicates;
 mod hook;
 mod host;
+mod limit;
 mod method;
 mod options;
 mod output;

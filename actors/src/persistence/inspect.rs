@@ -9,6 +9,7 @@ mod error;
 mod grain;
 mod jobs;
 mod list;
+mod queues;
 mod remarks;
 mod search;
 #[cfg(test)]
@@ -16,7 +17,9 @@ mod tests;
 
 use std::time::Duration;
 
-use gristmill_core::transaction::inspection::{EndWaitCommand, ListedStep, StepQuery};
+use gristmill_core::transaction::inspection::{
+    EndWaitCommand, ListedStep, PauseCommand, QueuePage, QueueQuery, StepQuery,
+};
 use gristmill_core::transaction::recovery::RECEIPT;
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::{Order, StorageError};
@@ -64,7 +67,7 @@ pub struct NameQuery {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct InspectRequest {
-    #[prost(oneof = "Body", tags = "1, 2, 3, 4, 5, 10, 11, 20, 21")]
+    #[prost(oneof = "Body", tags = "1, 2, 3, 4, 5, 10, 11, 20, 21, 30, 31")]
     body: Option<Body>,
 }
 
@@ -88,6 +91,10 @@ enum Body {
     Search(StorageSearch),
     #[prost(message, tag = "21")]
     EraseBatch(ErasureBatch),
+    #[prost(message, tag = "30")]
+    Queues(QueueQuery),
+    #[prost(message, tag = "31")]
+    Pause(PauseCommand),
 }
 
 /// Only the error, or the field that corresponds to the request, is set.
@@ -111,6 +118,8 @@ pub(crate) struct InspectResponse {
     page: Option<StoragePage>,
     #[prost(message, optional, tag = "11")]
     batch: Option<BatchResult>,
+    #[prost(message, optional, tag = "30")]
+    queues: Option<QueuePage>,
 }
 
 /// Reads and changes the stored data of a cluster, from any node. Authorization is the caller's responsibility.
@@ -137,6 +146,16 @@ impl Inspector {
     /// Ends a wait of a job. Returns `false` if the job has changed since it was listed.
     pub async fn wake(&self, command: EndWaitCommand) -> Result<bool, InspectError> {
         Ok(self.ask(Body::Wake(command)).await?.is_woken)
+    }
+
+    /// Returns a page of the queues of one grain, or of the grains that have a backlog.
+    pub async fn queues(&self, query: QueueQuery) -> Result<QueuePage, InspectError> {
+        Ok(self.ask(Body::Queues(query)).await?.queues.unwrap_or_default())
+    }
+
+    /// Pauses or resumes jobs.
+    pub async fn pause(&self, command: PauseCommand) -> Result<(), InspectError> {
+        self.ask(Body::Pause(command)).await.map(drop)
     }
 
     /// Returns what a grain has stored, without activating it.
@@ -207,7 +226,7 @@ impl InspectRequest {
 
 impl Body {
     const fn timeout(&self) -> Duration {
-        if matches!(self, Self::Command(_) | Self::Wake(_) | Self::Erase(_) | Self::EraseBatch(_)) {
+        if matches!(self, Self::Command(_) | Self::Wake(_) | Self::Pause(_) | Self::Erase(_) | Self::EraseBatch(_)) {
             COMMAND_TIMEOUT
         } else {
             READ_TIMEOUT
@@ -221,6 +240,16 @@ impl Body {
             Self::Command(command) => response.changed = Some(command.execute(cluster, storage).await?),
             Self::Steps(query) => response.steps = jobs::steps(storage, query).await?,
             Self::Wake(command) => response.is_woken = jobs::wake(cluster, storage, command).await?,
+            Self::Queues(query) => {
+                if let Some(kind) = &query.kind {
+                    check_grain(&ClusterIdentity::new(kind, query.name.as_deref().unwrap_or("-")))?;
+                }
+                response.queues = Some(queues::list(storage, query).await?);
+            }
+            Self::Pause(command) => {
+                check_grain(&command.grain)?;
+                queues::pause(cluster, command).await?;
+            }
             Self::Grain(query) => {
                 check_grain(&query.grain)?;
                 response.grain = Some(query.answer(storage).await?);

@@ -68,6 +68,10 @@ pub enum Operation {
     WakeJob(String),
     /// Delete the grains that this text describes.
     EraseAll(String),
+    /// Pause the jobs that this text describes.
+    PauseJobs(String),
+    /// Resume them.
+    ResumeJobs(String),
 }
 
 /// An event observed by this node.

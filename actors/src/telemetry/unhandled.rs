@@ -34,6 +34,8 @@ pub(crate) enum ErrorSource {
     Flush,
     #[cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only struct grains are movable"))]
     UnmovableState,
+    #[cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only struct grains have jobs"))]
+    JobLimit,
     /// The `on_activate` of a grain that is recreated after a rollback.
     Reload,
     SingletonActivation,
@@ -59,6 +61,7 @@ impl ErrorSource {
             Self::Index => "grain not indexed",
             Self::Flush => "write-behind changes cannot be stored, so only a change that repairs the state succeeds",
             Self::UnmovableState => "a movable state cannot move, so the next deployment or scale-out would reset it",
+            Self::JobLimit => "job_limit has given no limit for a queue or a grain, so its jobs are paused",
             Self::Reload => "a grain could not be recreated after a rollback",
             Self::SingletonActivation => "a grain did not activate",
             Self::SingletonRestarts => "a singleton keeps restarting",
@@ -67,10 +70,12 @@ impl ErrorSource {
 
     /// Whether the error is already [recorded](Telemetry::failure), as that of a call or an activation.
     const fn is_recorded(self) -> bool {
-        use ErrorSource::{Actor, Destructor, Flush, Index, Reload, SingletonRestarts, Stream, Task, UnmovableState};
+        use ErrorSource::{
+            Actor, Destructor, Flush, Index, JobLimit, Reload, SingletonRestarts, Stream, Task, UnmovableState,
+        };
         !matches!(
             self,
-            Task | Stream | Actor | Destructor | Index | Flush | Reload | SingletonRestarts | UnmovableState
+            Task | Stream | Actor | Destructor | Index | Flush | Reload | SingletonRestarts | UnmovableState | JobLimit
         )
     }
 

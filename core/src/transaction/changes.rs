@@ -22,6 +22,7 @@ use prost::Message as _;
 use super::stored::commit::{Appended, RowChange, Rows};
 use super::stored::format::{Due, MAX_STEPS, StoredCall, encoded};
 use super::stored::keys::{self, Table};
+use super::stored::schema::ChildOutcome;
 use super::stored::subscription::{self, DeferredMessage, SubscriberKeys};
 use crate::wall_time;
 use crate::work::poison::MAX_DEATHS;
@@ -174,6 +175,9 @@ impl Entry {
             changes
                 .put(SubscriberKeys::new(&grain, &message.topic).skipped(), subscription::set_number(message.number));
             changes.send(&subscription::resumption(grain, &message, 0, now));
+        }
+        if let Some(answer) = self.call.answer(ChildOutcome::default(), now) {
+            changes.send(&answer);
         }
         let steps = self.call.job.as_ref().map_or(0, |job| job.steps);
         // A damaged row may claim billions of steps.

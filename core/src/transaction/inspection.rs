@@ -15,6 +15,9 @@ pub use self::filter::Filter;
 pub use self::item::{Excerpt, Item, Status};
 pub use self::refusal::Refusal;
 pub use self::summary::{Backlog, Group, LARGE_BACKLOG, LONG_WAIT, Summary};
-pub use super::job::{EndWaitCommand, ListedStep, OpenWait, StepEvent, StepQuery};
+pub use super::job::{
+    Binding, EndWaitCommand, ListedQueue, ListedStep, OpenWait, Pause, PauseCommand, QueueGroup, QueuePage, QueueQuery,
+    StepEvent, StepQuery,
+};
 pub use super::stored::subscription::topic_name;
 pub use super::stored::topic_backlog::TopicBacklog;

@@ -14,6 +14,8 @@
 //! - While a grain has jobs, it has one scheduled call, the *wake-up*. That is due within [`WAKE_INTERVAL`], unless
 //!   every job waits for a later time and has seen the stored state. So a job resumes without a caller after a crash,
 //!   and one that only waits lets its grain be deactivated. The wake-up also shows a failing job to operators.
+//! - A grain with limits or a pause queues its new jobs in its [`Backlog`]. Its [`Scheduler`] decides when a [`Round`]
+//!   opens them, and when their steps begin.
 //!
 //! ```text
 //!          start, claim, record                  returned, cancelled ──► removed
@@ -25,28 +27,37 @@
 //! Source: the journal of Restate and the steps of DBOS. Steps are matched by name instead of by position.
 
 mod atomic_step;
+mod backlog;
 mod calls;
+mod children;
 mod deletion;
 mod divergence;
 mod failures;
 mod journal;
+mod listing;
 mod map;
 mod message;
 mod operator;
 mod order;
+mod parent;
 mod patch;
 mod pending;
 mod plan;
 mod races;
 mod refused;
+mod round;
+mod scheduler;
 mod schema;
 mod suspicion;
 mod table;
 #[cfg(test)]
 mod tests;
+mod turn;
 mod waits;
+mod wake_up;
 
 pub use self::atomic_step::{AtomicStep, StepPart, UnrecordedCall};
+pub use self::backlog::{Backlog, QueueId};
 pub use self::calls::OpenCall;
 #[doc(hidden)]
 pub use self::deletion::CallingJob;
@@ -61,10 +72,19 @@ pub use self::patch::Patch;
 pub use self::pending::PendingJob;
 pub use self::plan::{HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Plan, Planner, Runners};
 pub use self::refused::RefusedSteps;
-pub use self::schema::{EndWaitCommand, ListedStep, OpenWait, OtherWaits, StepEvent, StepQuery};
+pub use self::round::Round;
+pub use self::scheduler::{BegunStep, Limit, Limits, RECHECK_INTERVAL, RoundPlan, Scheduler};
+pub use self::schema::{
+    Binding, EndWaitCommand, ListedQueue, ListedStep, OpenWait, OtherWaits, Pause, PauseCommand, QueueGroup, QueuePage,
+    QueueQuery, QueueSummary, StepEvent, StepQuery,
+};
 pub use self::suspicion::Suspicion;
 pub(crate) use self::table::StartedJob;
-pub use self::table::{Admission, JobError, JobTurn, Jobs, WAKE_INTERVAL, wake_up_id};
+pub use self::table::{Admission, Jobs};
+pub use self::turn::{JobError, JobTurn};
 pub use self::waits::{MAX_DEADLINE, Records};
-pub use super::stored::format::{JOB, MAX_STEPS};
+pub use self::wake_up::{WAKE_INTERVAL, queue_call_id, wake_up_id};
+pub use super::stored::child::job_name;
+pub use super::stored::format::{CHILD, JOB, MAX_STEPS, QUEUE, is_for_jobs};
+pub use super::stored::schema::{ChildMessage, ChildOutcome};
 pub use crate::work::concurrency::MAX_JOBS;

@@ -6,9 +6,11 @@ use bytes::Bytes;
 
 use super::changes::{Changes, Entry, Stored};
 use super::outcome::CallEvent;
+use super::stored::child::job_name;
 use super::stored::commit::RowChange;
 use super::stored::format::{Sequence, StoredCall, encoded};
 use super::stored::keys::Table;
+use super::stored::schema::ChildOutcome;
 use super::stored::subscription::{self, DeferredMessage, SubscriberKeys};
 use crate::wall_time;
 use crate::work::poison::MAX_DEATHS;
@@ -23,7 +25,7 @@ pub(crate) fn truncated(error: &str) -> &str {
 
 /// Whether the call has a fallback, and had waited for a day at this time.
 pub(super) fn is_expired(call: &StoredCall, time: u64) -> bool {
-    call.or.is_some() && has_expired(call.waits_since(), time)
+    call.has_fallback() && has_expired(call.waits_since(), time)
 }
 
 /// Moves a failed call to the schedule of its target, so that it does not block later calls.
@@ -85,7 +87,10 @@ pub(super) enum Replacement {
 
 pub(super) fn replace(mut call: StoredCall, error: String, now: u64) -> (Replacement, CallEvent) {
     let target = call.target();
-    let method = call.method.clone();
+    let method = job_name(&call.method).into();
+    if let Some(answer) = call.answer(ChildOutcome::failed(truncated(&error).into()), now) {
+        return (Replacement::Fallback(answer), CallEvent::FellBack { target, method, error });
+    }
     if let Some(or) = call.or.take() {
         let StoredCall { traceparent, trace, sender, .. } = call;
         let fallback = StoredCall { sent: now, traceparent, trace, sender, ..*or };

@@ -139,6 +139,9 @@ impl Series {
     }
 
     fn has_pending_run(&self, rows: Rows) -> bool {
+        if self.last_run.as_ref().map(SentRun::queued_key).is_some_and(|it| rows.iter().any(|(key, _)| *key == it)) {
+            return true;
+        }
         let (inbox, others): (Vec<_>, Vec<_>) = Entry::all(rows).partition(|entry| Table::Inbox.has(&entry.key));
         !others.is_empty() || self.last_run.as_ref().is_some_and(|run| run.may_be_in(&inbox))
     }

@@ -18,6 +18,18 @@ pub const MAX_JOBS: usize = 1_000;
 /// The number of jobs that a grain may have, including those.
 pub const MAX_TOTAL_JOBS: usize = 10_000;
 
+/// The number of queues that a grain may use at a time.
+pub const MAX_QUEUES: usize = 10_000;
+
+/// The size of the name of a queue.
+pub const MAX_QUEUE_NAME_BYTES: usize = 1_024;
+
+/// The number of labels whose queued jobs are cancelled, and not removed yet.
+pub const MAX_CANCELLATIONS: usize = 10_000;
+
+/// The number of children for which the jobs of a grain may wait.
+pub const MAX_CHILDREN: usize = 100_000;
+
 /// An estimate of a wait is trusted for as long as its throughput was measured, within these bounds.
 const MIN_HORIZON: Duration = Duration::from_secs(60);
 const MAX_HORIZON: Duration = Duration::from_secs(60 * 60);

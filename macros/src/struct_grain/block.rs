@@ -19,6 +19,8 @@ pub(super) struct Block {
     pub(super) options: Options,
     /// Only those without errors.
     pub(super) methods: Vec<Method>,
+    /// It is not among them.
+    pub(super) job_limit: Option<Method>,
     pub(super) rejected: Vec<Rejected>,
     /// The type that methods take by reference.
     pub(super) services: Option<Type>,
@@ -97,6 +99,7 @@ impl Block {
             client: options.client.clone().unwrap_or_else(|| format_ident!("{name}Client", span = name.span())),
             options,
             methods: Vec::new(),
+            job_limit: None,
             rejected: Vec::new(),
             services: None,
             indexes: of_types(&["Index"]),
@@ -133,6 +136,9 @@ impl Block {
                 return Err(Error::new_spanned(own, problem));
             }
         }
+        if method.is_job_limit {
+            return self.set_job_limit(method);
+        }
         if let Some(hook) = method.hook.filter(|_| method.conditions.is_empty())
             && let Some(Method { ident: first, .. }) = self.methods.iter().find(|other| other.hook == method.hook)
         {
@@ -146,6 +152,24 @@ impl Block {
         }
         self.methods.push(method);
         Ok(())
+    }
+
+    fn set_job_limit(&mut self, method: Method) -> syn::Result<()> {
+        method.check_job_limit()?;
+        let problem = match &self.job_limit {
+            Some(Method { ident: first, .. }) => format!("a grain has one `job_limit`, and that is `{first}`"),
+            None if self.options.memory => format!("`{}` stores nothing, so it has no jobs to limit", text(&self.this)),
+            None => {
+                self.job_limit = Some(method);
+                return Ok(());
+            }
+        };
+        Err(Error::new_spanned(method.ident, problem))
+    }
+
+    /// The type of the names of its queues, if it has any.
+    pub(super) fn queue_type(&self) -> Option<&Type> {
+        self.job_limit.as_ref()?.queue_type()
     }
 }
 

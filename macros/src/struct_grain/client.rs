@@ -15,7 +15,7 @@ pub(super) fn expand(block: &Block) -> TokenStream {
     let support = quote!(::gristmill::generated::structure);
     let constructor = constructor(block);
     let docs = format!("A client for a grain of the kind `{kind}`, whose state is `{}`. Cloning is cheap.", text(this));
-    let requests = methods.iter().filter(|method| method.is_on_client()).map(|method| request(method, &text(this)));
+    let requests = methods.iter().filter(|method| method.is_on_client()).map(|method| request(method, block));
     let rejected = rejected.iter().map(|method| &method.request);
     // An `impl` block has no visibility, and the client must be at least as visible as the state.
     quote! {
@@ -73,7 +73,9 @@ fn constructor(Block { this, kind, options, .. }: &Block) -> TokenStream {
     }
 }
 
-fn request(method: &Method, this: &str) -> TokenStream {
+fn request(method: &Method, block: &Block) -> TokenStream {
+    let this = text(&block.this);
+    let queue = block.queue_type().into_iter();
     let Method { ident, name, visibility, conditions, docs, value, refusal, .. } = method;
     let parameters = method.arguments().map(|Argument { ident, of, .. }| quote!(#ident: #of));
     let signature = method.signature();
@@ -82,7 +84,7 @@ fn request(method: &Method, this: &str) -> TokenStream {
         Shape::Change => (quote!(calls::Request<#value, #refusal>), quote!(change)),
         Shape::Read => (quote!(calls::ReadRequest<#value, #refusal>), quote!(read)),
         Shape::Stream => (quote!(calls::StreamRequest<#value, #refusal>), quote!(stream)),
-        Shape::Job => (quote!(durable::JobCall), quote!(job)),
+        Shape::Job => (quote!(durable::JobCall<#value #(, #queue)*>), quote!(job)),
     };
     let summary = format!("Calls `{this}::{ident}`.");
     let summary = docs.iter().all(|it| !it.path().is_ident("doc")).then(|| quote!(#[doc = #summary]));

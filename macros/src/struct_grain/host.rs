@@ -6,6 +6,7 @@ use syn::Type;
 use syn::spanned::Spanned as _;
 
 use super::block::{Block, Constant};
+use super::limit;
 use super::method::{Argument, Method, Parameter, Shape};
 use super::options::Options;
 use super::output::{Returns, alias_problem};
@@ -29,7 +30,13 @@ pub(super) fn expand(block: &Block) -> TokenStream {
     let has_plain_value = |it: &&Method| Returns::Value == if it.shape == Shape::Stream { it.item } else { it.returns };
     let aliases = methods.iter().filter(has_plain_value).map(reject_alias);
     let subscribers = methods.iter().filter(|method| method.is_subscriber).map(|method| subscriber(method, this));
+    let job_limit = block.job_limit.as_ref().map(|method| {
+        let called = call(method, Some(quote!(__state)), &[format_ident!("__queue")]);
+        limit::constant(method, &called)
+    });
+    let queues = block.queue_type().map(|of| quote!(impl #support::HasQueues<#of> for #this {}));
     quote! {
+        #queues
         #(#aliases)*
         #(#subscribers)*
 
@@ -44,6 +51,7 @@ pub(super) fn expand(block: &Block) -> TokenStream {
             const __METHODS: &'static [#support::Method] = &[#(#table),*];
             #movable
             #(#hooks)*
+            #job_limit
 
             fn __indexes() -> ::std::vec::Vec<#support::DeclaredIndex> {
                 ::std::vec![#(#indexes),*]
@@ -138,14 +146,15 @@ fn dispatcher(methods: &[Method], shape: Shape) -> Option<TokenStream> {
 }
 
 /// Defines the type `Services`, which is `()` if `cfg` removes all methods that take it.
-fn services(Block { services, methods, rejected, .. }: &Block) -> TokenStream {
+fn services(Block { services, methods, job_limit, rejected, .. }: &Block) -> TokenStream {
     let none = quote! { type Services = (); };
     let Some(of) = services.as_ref().or_else(|| rejected.iter().find_map(|method| method.services.as_ref())) else {
         return none;
     };
     let of = if is_trait_object(of) { quote_spanned!(of.span()=> ::std::sync::Arc<#of>) } else { quote!(#of) };
     let some = quote_spanned!(of.span()=> type Services = #of;);
-    let users = methods.iter().filter(|method| method.parameters.iter().any(|it| matches!(it, Parameter::Services(_))));
+    let takes_services = |method: &&Method| method.parameters.iter().any(|it| matches!(it, Parameter::Services(_)));
+    let users = methods.iter().chain(job_limit).filter(takes_services);
     if services.is_none() || users.clone().any(|method| method.conditions.is_empty()) {
         return some;
     }
@@ -191,7 +200,7 @@ fn arm((id, method): (usize, &Method)) -> TokenStream {
     // The user's names could be those of constants, which a pattern would match instead of binding.
     let variables: Vec<_> =
         method.arguments().enumerate().map(|(index, _)| format_ident!("__argument{index}")).collect();
-    let called = invocation(method, &variables);
+    let called = call(method, (method.shape != Shape::Job).then(|| quote!(self)), &variables);
     let result = as_result(method.returns, &called);
 
     let body = if method.is_prost {
@@ -220,7 +229,7 @@ fn arm((id, method): (usize, &Method)) -> TokenStream {
 }
 
 /// Generates the expression that calls the method. `variables` hold its arguments.
-fn invocation(method: &Method, variables: &[Ident]) -> TokenStream {
+fn call(method: &Method, receiver: Option<TokenStream>, variables: &[Ident]) -> TokenStream {
     let ident = &method.ident;
     let mut next = variables.iter();
     let passed = method.parameters.iter().map(|parameter| match parameter {
@@ -229,7 +238,8 @@ fn invocation(method: &Method, variables: &[Ident]) -> TokenStream {
         Parameter::Services(_) => quote!(__services),
         Parameter::Argument(_) => next.next().into_token_stream(),
     });
-    let passed = if method.shape == Shape::Job { quote!(#(#passed),*) } else { quote!(self #(, #passed)*) };
+    let passed = receiver.into_iter().chain(passed);
+    let passed = quote!(#(#passed),*);
     let mut called = quote_spanned!(ident.span()=> Self::#ident(#passed));
     if method.is_async {
         called = quote_spanned!(ident.span()=> ::gristmill::generated::structure::method_future(#called).await);

@@ -38,6 +38,8 @@ pub(super) struct Method {
     pub(super) is_self_only: bool,
     pub(super) is_subscriber: bool,
     pub(super) is_write_behind: bool,
+    /// It returns the limits of the jobs, and cannot be called.
+    pub(super) is_job_limit: bool,
     /// A hook cannot be called.
     pub(super) hook: Option<Hook>,
     pub(super) is_async: bool,
@@ -118,6 +120,7 @@ impl Method {
             is_self_only: options.is_self_only,
             is_subscriber: options.is_subscriber,
             is_write_behind: options.is_write_behind,
+            is_job_limit: options.is_job_limit,
             hook: options.hook,
             is_async: signature.asyncness.is_some(),
             is_prost: options.is_prost,
@@ -252,9 +255,7 @@ fn parse_shape(signature: &Signature) -> Result<Shape> {
 fn check_output(signature: &Signature, shape: Shape, output: &Output, options: &CallOptions) -> Result<()> {
     let problem = match (shape, output.item) {
         (Shape::Change, Some(_)) => "a stream runs concurrently with changes, so its method takes `&self`",
-        (Shape::Job, _) if output.item.is_some() || text(&output.value) != "()" => {
-            "a job returns `()` or `Result<(), E>`, because no caller waits: store its result with `job.update`"
-        }
+        (Shape::Job, Some(_)) => "a job cannot return a stream: store its progress with `job.update`",
         (Shape::Job, _) if signature.asyncness.is_none() => "a job is an `async fn`",
         (Shape::Job, _) | (_, Some(_)) if options.is_prost => "a stream or a job cannot have `#[call(prost)]`",
         _ => return Ok(()),

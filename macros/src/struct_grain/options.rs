@@ -109,6 +109,7 @@ pub(super) struct CallOptions {
     pub(super) is_self_only: bool,
     pub(super) is_subscriber: bool,
     pub(super) is_write_behind: bool,
+    pub(super) is_job_limit: bool,
     pub(super) hook: Option<Hook>,
 }
 
@@ -132,6 +133,7 @@ impl CallOptions {
                         options.is_prost = key == "prost";
                     }
                     "self_only" => options.is_self_only = true,
+                    "job_limit" => options.is_job_limit = true,
                     "subscriber" => options.is_subscriber = true,
                     "write_behind" if meta.input.peek(Token![=]) => {
                         return Err(meta.error("`write_behind` takes no value: set `Kind::write_behind_delay`"));
@@ -145,7 +147,7 @@ impl CallOptions {
                     _ => {
                         return Err(meta.error(
                             "expected either `name = \"method\"` or `prost = \"method\"`, `self_only`, `subscriber`, \
-                             `write_behind`, `on_activate` or `on_deactivate`",
+                             `write_behind`, `job_limit`, `on_activate` or `on_deactivate`",
                         ));
                     }
                 }
@@ -159,7 +161,11 @@ impl CallOptions {
         if self.is_subscriber && (self.is_self_only || self.is_prost) {
             return Some("a `subscriber` is called by its topic, so it cannot be `self_only` or `prost`".into());
         }
-        let hook = self.hook.filter(|_| self.name.is_some() || self.is_self_only || self.is_subscriber)?;
+        let is_call = self.name.is_some() || self.is_self_only || self.is_subscriber;
+        if self.is_job_limit && (is_call || self.is_write_behind || self.hook.is_some()) {
+            return Some("`job_limit` has no caller, and no other option".into());
+        }
+        let hook = self.hook.filter(|_| is_call)?;
         Some(format!("`{hook}` has no caller, so its only other option is `write_behind`"))
     }
 }

@@ -13,7 +13,7 @@ use super::parts::{Variables, unknown};
 use super::types::contains;
 
 /// The methods of `Job` that record a step. A test of the source code compares this list with them.
-const STEPS: [&str; 6] = ["step", "update", "call", "atomically", "until", "sleep"];
+const STEPS: [&str; 7] = ["step", "update", "call", "atomically", "until", "sleep", "child"];
 
 /// A call such as `job.step("pay", …)`, whose name is a literal.
 pub(super) struct Step {

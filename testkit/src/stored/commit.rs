@@ -8,7 +8,7 @@ use gristmill::generated::simulation::{SYSTEM_KIND, excerpt, json_excerpt};
 use gristmill::storage::{Commit, NewState, RowChange, StateChange};
 use gristmill_core::topic::log::{RESUME, entry_rows};
 use gristmill_core::transaction::StoredCall;
-use gristmill_core::transaction::job::{JOB, Step, wake_up_id};
+use gristmill_core::transaction::job::{JOB, Step, queue_call_id, wake_up_id};
 use gristmill_core::transaction::keys::{self, RowKind, Table};
 use gristmill_core::transaction::recovery::RECEIPT;
 use gristmill_core::transaction::subscription::DeferredMessage;
@@ -131,7 +131,7 @@ impl<'a> Row<'a> {
     /// Whether this is the call that resumes the jobs of a grain, or a topic.
     fn is_wake_up(&self, grain: &ClusterIdentity) -> bool {
         let id = if topic_name(grain).is_some() { StoredCall::hash_of_name(RESUME) } else { wake_up_id() };
-        *self.key == Table::Schedule.key(grain, &[&id])
+        [id, queue_call_id()].iter().any(|id| *self.key == Table::Schedule.key(grain, &[id]))
     }
 
     fn describe(&self, grain: &ClusterIdentity) -> Option<String> {
@@ -146,6 +146,7 @@ impl<'a> Row<'a> {
             }
             (RowKind::DeadLetter, None) => "removes a dead letter".into(),
             (RowKind::Job, Some(_)) => format!("starts job {}", self.call()?.method),
+            (RowKind::QueuedJob, Some(_)) => format!("queues job {}", self.call()?.method),
             (RowKind::Job, None) => "ends a job".into(),
             (RowKind::JobFailures, Some(_)) => "records the failure of a job".into(),
             (RowKind::JobStep, Some(value)) => {
@@ -195,6 +196,8 @@ impl<'a> Row<'a> {
             RowKind::Inbox => Some("removes a call from its inbox"),
             RowKind::Schedule if !self.is_wake_up(grain) => Some("removes a call from its schedule"),
             RowKind::Subscription => Some("records its position in a topic"),
+            RowKind::QueuedJob => Some("removes a cancelled job"),
+            RowKind::JobQueue => Some("records the state of a queue"),
             RowKind::JobProgress => Some("claims or releases a job"),
             _ => None,
         }

@@ -9,7 +9,7 @@ use gristmill::ClusterIdentity;
 use gristmill::generated::simulation::{SYSTEM_KIND, incomplete_index};
 use gristmill::storage::{GrainStorage, Order, StorageError};
 use gristmill_core::topic::log::{self, RESUME, SubscriberKeys, Subscription};
-use gristmill_core::transaction::job::{JobId, Jobs, Step};
+use gristmill_core::transaction::job::{JobId, Jobs, QueueId, Step, job_name};
 use gristmill_core::transaction::keys::{self, RowKind, Table};
 use gristmill_core::transaction::series::Series;
 use gristmill_core::transaction::subscription::{DEFERRED, deferred_key};
@@ -50,7 +50,7 @@ pub enum WorkKind {
     Call,
     /// A scheduled call, or the retry of a durable call.
     ScheduledCall,
-    /// A job that has started.
+    /// A job that has started, or the queued jobs of a grain.
     Job,
     /// The messages of a durable topic that one subscriber has not handled.
     TopicMessages,
@@ -83,7 +83,8 @@ impl fmt::Display for PendingWork {
 pub async fn pending_work(database: &dyn GrainStorage) -> Result<Vec<PendingWork>, StorageError> {
     let inbox = Entry::all(scan(database, Table::Inbox.all()).await?);
     let schedule = Entry::all(scan(database, Table::Schedule.all()).await?);
-    let (wake_ups, schedule): (Vec<_>, Vec<_>) = schedule.partition(Entry::is_wake_up);
+    let (wake_ups, schedule): (Vec<_>, Vec<_>) =
+        schedule.partition(|entry| entry.is_wake_up() || entry.is_queue_call());
 
     let series: Vec<_> = schedule.iter().filter_map(|entry| Series::of(&entry.call)).collect();
 
@@ -123,7 +124,8 @@ fn error_of(entry: &Entry) -> Option<String> {
 
 /// `rows` are those of all jobs, so that a job is found even if it has lost its wake-up.
 fn jobs(rows: &Rows, wake_ups: &[Entry], series: &[Series]) -> Result<Vec<PendingWork>, StorageError> {
-    let started = rows.iter().filter_map(|(key, _)| keys::classify(key)).filter(|(_, kind)| *kind == RowKind::Job);
+    let is_pending = |(_, kind): &(_, RowKind<'_>)| matches!(kind, RowKind::Job | RowKind::JobQueue);
+    let started = rows.iter().filter_map(|(key, _)| keys::classify(key)).filter(is_pending);
     let mut grains: Vec<_> = started.map(|(grain, _)| grain).collect();
     grains.dedup();
 
@@ -131,15 +133,23 @@ fn jobs(rows: &Rows, wake_ups: &[Entry], series: &[Series]) -> Result<Vec<Pendin
     for grain in grains {
         let own = with_prefix(rows, &keys::jobs(&grain, &[]));
         let jobs = Jobs::load(&grain, own).map_err(|error| StorageError::Invalid(error.to_string()))?;
-        let wake_up = wake_ups.iter().map(|entry| &entry.call).find(|call| call.target() == grain);
+        let own = |is_wanted: fn(&Entry) -> bool| {
+            wake_ups.iter().find(|entry| is_wanted(entry) && entry.call.target() == grain).map(|entry| &entry.call)
+        };
+        let wake_up = own(Entry::is_wake_up);
+        let backlog_due = own(Entry::is_queue_call).and_then(Jobs::backlog_due);
+        if jobs.backlog().is_pending() {
+            let text = counted(jobs.backlog().length(QueueId::GRAIN) as usize, "queued job");
+            work.push(PendingWork { due: backlog_due, ..PendingWork::new(grain.clone(), WorkKind::Job, "", text) });
+        }
         let deadlines = |job: &JobId| deadlines(with_prefix(rows, &keys::jobs(&grain, &[b"S", job])));
-        for job in jobs.pending(wake_up, |job, time| deadlines(job).contains(&time)) {
+        for job in jobs.pending(wake_up, backlog_due, |job, time| deadlines(job).contains(&time)) {
             let text = format!("job {}", describe_call(job.call, &grain));
             work.push(PendingWork {
                 due: job.due.or_else(|| time_of_run(job.call, series)),
                 deadline: deadlines(&job.call.id).into_iter().min(),
                 error: job.error.map(String::from),
-                ..PendingWork::new(grain.clone(), WorkKind::Job, &job.call.method, text)
+                ..PendingWork::new(grain.clone(), WorkKind::Job, job_name(&job.call.method), text)
             });
         }
     }

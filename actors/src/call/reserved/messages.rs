@@ -78,6 +78,10 @@ names! {
         Tick = "+tick",
         /// A message of a job to its grain, or the wake-up of the grain's jobs.
         Job = job::JOB,
+        /// The scheduled call of a grain with queued or paused jobs.
+        Queue = job::QUEUE,
+        /// The durable call that answers the parent of a job, or cancels a child.
+        Child = job::CHILD,
         /// The scheduled call that stores a recurring call.
         Series = series::SERIES,
         /// A message of a stored topic.
@@ -152,6 +156,8 @@ impl Reserved {
             | Self::ByIdentity
             | Self::IsActive
             | Self::Tick
+            | Self::Queue
+            | Self::Child
             | Self::Series
             | Self::Deferred
             | Self::Delete
@@ -174,7 +180,7 @@ mod tests {
     #[test]
     fn released_messages_keep_their_names() {
         let golden = "+once +with +atomic +probe +pull +close +heartbeat +ping +relay +identity +active +tick +job \
-                      +every +published +permitted +deferred +wake +next +start +delete +change +flush";
+                      +queue +child +every +published +permitted +deferred +wake +next +start +delete +change +flush";
         assert_eq!(golden.split(' ').map(|name| Reserved::of(name).unwrap()).collect::<Vec<_>>(), Reserved::ALL);
     }
 

@@ -89,6 +89,8 @@ impl Cell {
             | Reserved::Relay
             | Reserved::ByIdentity
             | Reserved::IsActive
+            | Reserved::Queue
+            | Reserved::Child
             | Reserved::Series
             | Reserved::Deferred
             | Reserved::Flush => self.refuse_unknown(message),

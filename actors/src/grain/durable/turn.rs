@@ -220,6 +220,14 @@ impl Scope {
         self.add(call.checked().map(|(call, _)| Outgoing::Send(self.sent(call))))
     }
 
+    /// Prepares a durable call that a later turn stores.
+    #[cfg(feature = "serde")]
+    pub(crate) fn durable_call(&self, call: Captured) -> Result<StoredCall, GrainError> {
+        let (call, _) = call.checked()?;
+        self.context.check_target(&call)?;
+        Ok(self.sent(call))
+    }
+
     /// Adds row changes or statements to the transaction. An error fails the turn.
     pub(crate) fn change(&self, change: impl FnOnce(&mut Transaction<Sql>) -> Result<(), GrainError>) {
         self.driver.pipeline.turn(|turn| {

@@ -1,6 +1,7 @@
 //! Support for the code that `#[grain]` on an `impl` block and `#[value]` generate, and for the test kit. Not for
 //! direct use.
 
+use std::any::type_name;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
@@ -12,13 +13,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::client::job_call::JobCall;
+pub use super::client::job_call::NoQueues;
 use super::client::request::{AsCluster, ReadRequest, Request};
 use super::client::stream::StreamRequest;
 use super::client::untyped::UntypedRequest;
 pub use super::host::reply::ReplyEncoder;
 pub use super::shared::codec::Codec;
-pub use super::shared::definition::{DeclaredIndex, Format, Method, Shape, no_method};
+pub use super::shared::definition::{DeclaredIndex, Format, JobLimitMethod, Method, Shape, no_method};
 use super::shared::definition::{GrainState, Job, View, has_waiting_caller};
+pub use super::shared::limit::HasQueues;
 use super::shared::losses;
 pub use super::testing::{has_sent, name_text, test_view, timer_period};
 use crate::call::call_error::CallError;
@@ -92,8 +95,8 @@ impl Address {
     }
 
     /// Creates the call that starts a job.
-    pub fn job<A, E>(&self, method: &'static str, signature: &Signature<A, (), E>, values: &A) -> JobCall {
-        JobCall::new(self.change(method, signature, values).without_refusal())
+    pub fn job<A, T, E, Q>(&self, method: &'static str, signature: &Signature<A, T, E>, values: &A) -> JobCall<T, Q> {
+        JobCall::new(self.change(method, signature, values).without_reply())
     }
 
     fn request(&self, method: &'static str, arguments: Result<Payload, String>) -> UntypedRequest {
@@ -219,6 +222,15 @@ fn invalid_arguments(call: &Call<'_>, Scope { context, .. }: &Scope, problem: St
 
 fn report_unknown(call: &Call<'_>, scope: &Scope, unknown: Vec<String>) {
     losses::report_unknown(scope, format_args!("a call of `{}`", call.name()), unknown);
+}
+
+/// Decodes the argument of the `job_limit` method.
+///
+/// # Errors
+/// Another version has queued jobs under a name of another type.
+pub fn queue_name<Q: Value>(text: Option<&str>) -> Result<Option<Q>, String> {
+    let invalid = |text| format!("the name {text:?} of a queue is not a valid `{}`", type_name::<Q>());
+    text.map(|text| json::name_from_text(text).ok_or_else(|| invalid(text))).transpose()
 }
 
 /// Decodes the argument of `on_deactivate`.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use gristmill_core::transaction::job::{is_for_jobs, job_name};
 use gristmill_messages::Payload;
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
@@ -42,7 +43,7 @@ impl Driver {
     pub(crate) fn needs_of_ticket(&self, limit: Option<NonZeroUsize>) -> Needs {
         let inner = self.pipeline.lock();
         let Some(call) = inner.machine.next_call() else { return Needs::default() };
-        let method = Some(SmolStr::new(if call.method == Reserved::Job.name() { Work::JOBS } else { &call.method }));
+        let method = Some(SmolStr::new(if is_for_jobs(&call.method) { Work::JOBS } else { job_name(&call.method) }));
         if call.runs_user_code() {
             Needs { method, limit, deaths: call.deaths }
         } else {

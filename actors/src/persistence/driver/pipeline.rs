@@ -233,6 +233,16 @@ impl Pipeline {
         inner.machine.expected_snapshot().filter(|_| !is_deleting).cloned()
     }
 
+    /// The same, but only while the activation is healthy and a commit is pending, which will check its version.
+    #[cfg(feature = "serde")]
+    pub(crate) fn pending_snapshot(&self) -> Option<Snapshot> {
+        let inner = self.lock();
+        let machine = &inner.machine;
+        let is_deleting = inner.turn.as_ref().is_some_and(|turn| turn.transaction.is_deletion());
+        let is_committing = machine.is_open() && !machine.is_void() && !machine.is_settled();
+        machine.expected_snapshot().filter(|_| is_committing && !is_deleting).cloned()
+    }
+
     /// The state after the last successful turn, which may not be stored yet.
     #[cfg(feature = "serde")]
     pub(crate) fn latest_snapshot(&self) -> Option<Snapshot> {

@@ -46,6 +46,8 @@ impl Driver {
             | Reserved::ByIdentity
             | Reserved::IsActive
             | Reserved::Tick
+            | Reserved::Queue
+            | Reserved::Child
             | Reserved::Series
             | Reserved::Published
             | Reserved::Deferred
@@ -86,8 +88,11 @@ impl Driver {
         state.position.is_some_and(|position| position < published.entry.number)
     }
 
-    /// A topic may defer a message after the subscription has ended.
+    /// A topic may defer a message after the subscription has ended. A child job may answer after a deletion.
     async fn has_call_to_run(self: &Arc<Self>) -> bool {
+        if self.pipeline.lock().machine.next_call().is_some_and(|call| call.method == Reserved::Child.name()) {
+            return self.pipeline.has_record();
+        }
         let next = self.pipeline.lock().machine.next_call().map(DeferredMessage::of);
         let Some(Some(message)) = next else { return next.is_some() };
         matches!(self.position_in(&message.topic).await, Ok(Some(position)) if position < message.number)

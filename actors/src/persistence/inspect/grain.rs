@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use gristmill_core::transaction::inspection::Excerpt;
+use gristmill_core::transaction::job::queue_call_id;
 use gristmill_core::transaction::keys::{self, Table};
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::StorageError;
@@ -53,7 +54,7 @@ pub struct GrainData {
     /// The number of its dead letters.
     #[prost(uint64, tag = "6")]
     pub refused: u64,
-    /// The number of its jobs that have started.
+    /// The number of its open and queued jobs.
     #[prost(uint64, tag = "7")]
     pub jobs: u64,
     /// The number of replies that are stored under idempotency keys.
@@ -113,6 +114,8 @@ impl GrainQuery {
             count(Table::Answers.of_grain(grain)),
             count(subscription_rows(grain)),
         )?;
+        let queued = count(keys::queued_jobs(grain)).await?;
+        let queue_calls = count(keys::prefixed(Table::Schedule.key(grain, &[&queue_call_id()]))).await?;
         let record = record.filter(has_state);
         let limit = if self.rows > 0 { MAX_PAGE_BYTES } else { 0 };
         let has_more_collections = collections.len() > MAX_COLLECTIONS;
@@ -122,10 +125,10 @@ impl GrainQuery {
             state: record.map(|record| Excerpt::new(&record.data, limit)),
             collections,
             waiting,
-            // One of these is the wake-up of the jobs.
-            scheduled: scheduled.saturating_sub(jobs.min(1)),
+            // One of these is the wake-up of the jobs, and another that of the queues.
+            scheduled: scheduled.saturating_sub((jobs + queue_calls).min(1) + queue_calls),
             refused,
-            jobs,
+            jobs: jobs + queued,
             replies,
             reminders: reminders.len() as u64,
             has_subscriptions: subscriptions > 0,

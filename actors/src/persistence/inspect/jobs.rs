@@ -112,7 +112,7 @@ async fn discard_stored(storage: &Store, grain: &ClusterIdentity, message: Messa
 }
 
 /// Returns [`Reply::is_applied`].
-async fn send(
+pub(super) async fn send(
     cluster: &ClusterContext,
     grain: &ClusterIdentity,
     message: &Message,

@@ -112,6 +112,8 @@ fn describe_command(operation: &Operation, user: &str) -> String {
         Operation::Host => format!("was asked by {user} to resume hosting"),
         Operation::End(grain) => format!("was asked by {user} to deactivate {grain}"),
         Operation::WakeJob(wait) => format!("was asked by {user} to end {wait}"),
+        Operation::PauseJobs(jobs) => format!("was asked by {user} to pause {jobs}"),
+        Operation::ResumeJobs(jobs) => format!("was asked by {user} to resume {jobs}"),
         Operation::RetryCalls(calls) => format!("was asked by {user} to retry {calls}"),
         Operation::DiscardCalls(calls) => format!("was asked by {user} to discard {calls}"),
         Operation::Erase(grain) => format!("was asked by {user} to erase {grain}"),

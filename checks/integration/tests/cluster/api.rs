@@ -13,9 +13,9 @@ use gristmill::discovery::{
     StaticList as _,
 };
 use gristmill::durable::{
-    DurableCall as _, DurableCallPage as _, DurableCallStatus as _, DurableCalls as _, GrainCall as _, Job as _,
-    JobCall as _, Later as _, OutgoingCall as _, Recurrence as _, RecurrenceError as _, RefusedCall as _, Sent as _,
-    StepContext as _, StepError as _,
+    ChildError as _, DurableCall as _, DurableCallPage as _, DurableCallStatus as _, DurableCalls as _, GrainCall as _,
+    Job as _, JobCall as _, JobCount as _, JobLimit as _, Later as _, OutgoingCall as _, QueueName as _,
+    Recurrence as _, RecurrenceError as _, RefusedCall as _, Sent as _, StepContext as _, StepError as _,
 };
 use gristmill::hosting::{
     ActivationEpoch as _, ActivationId as _, Answer as _, DeactivationReason as _, GrainState as _, HostedCall as _,

@@ -8,12 +8,15 @@ use core::ops::Range;
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
+use prost::Message as _;
 
 use crate::transaction::changes::{Changes, Entry};
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::retry;
 use crate::transaction::stored::commit::{RowChange, Rows};
-use crate::transaction::stored::keys::{self, Table};
+use crate::transaction::stored::format::StoredCall;
+use crate::transaction::stored::keys::{self, RowKind, Table, job_rows};
+use crate::transaction::stored::schema::{Cancellation, PendingChild};
 use crate::transaction::stored::subscription;
 
 /// The number of rows that are read from one range at a time.
@@ -25,6 +28,8 @@ pub(crate) struct Deletion {
     ranges: Vec<Range<Bytes>>,
     /// By the key that is read next.
     checks: BTreeMap<Bytes, DueCheck>,
+    /// The queued jobs with these labels and lower numbers are cancelled, and so send no fallback.
+    cancelled: BTreeMap<Bytes, u64>,
 }
 
 /// The commit requires the `D` row of each scheduled call, so that it fails if the call has moved. But a call may have
@@ -38,7 +43,8 @@ enum DueCheck {
 }
 
 impl Deletion {
-    pub(crate) fn new(grain: &ClusterIdentity, may_have_orphans: bool) -> Self {
+    /// `labels` are those that the deleting turn cancels.
+    pub(crate) fn new(grain: &ClusterIdentity, may_have_orphans: bool, labels: impl Iterator<Item = [u8; 16]>) -> Self {
         let mut ranges = vec![
             keys::collections(grain),
             keys::prefixed(keys::jobs(grain, &[])),
@@ -49,7 +55,8 @@ impl Deletion {
         if may_have_orphans {
             ranges.push(Table::Due.of_slot(keys::slot(grain)));
         }
-        Self { ranges, checks: BTreeMap::new() }
+        let cancelled = labels.map(|label| (Bytes::copy_from_slice(&label), u64::MAX)).collect();
+        Self { ranges, checks: BTreeMap::new(), cancelled }
     }
 
     /// The ranges of the next scan. `None` once all rows are known.
@@ -94,7 +101,8 @@ impl Deletion {
             // The commit must fail if a call is concurrently moved to a key that was not read.
             let can_move = !value.is_empty() && (Table::Inbox.has(&key) || Table::DeadLetters.has(&key));
             changes.put(key.clone(), if can_move { RowChange::Remove } else { RowChange::Clear });
-            if Table::Inbox.has(&key) || Table::Schedule.has(&key) || key.starts_with(&jobs) {
+            let is_queued_job = self.read_job_row(grain, &key, &value, changes, now);
+            if Table::Inbox.has(&key) || Table::Schedule.has(&key) || key.starts_with(&jobs) || is_queued_job {
                 for entry in Entry::all(vec![(key, value)]) {
                     if needs_fallback(&entry, grain) {
                         events.push(retry::reject(changes, &entry, "the grain was deleted".into(), now));
@@ -107,6 +115,30 @@ impl Deletion {
             }
         }
         events
+    }
+
+    /// Notes a cancellation, or cancels a child. Returns `true` for a queued job that is not cancelled.
+    fn read_job_row(&mut self, grain: &ClusterIdentity, key: &Bytes, row: &Bytes, out: &mut Changes, now: u64) -> bool {
+        let Some((_, kind)) = keys::classify(key).filter(|_| key.starts_with(b"J")) else { return false };
+        match kind {
+            RowKind::JobQueue => {
+                if let Some(label) = key.strip_prefix(&*keys::jobs(grain, &[job_rows::CANCELLATION])) {
+                    let end = Cancellation::decode(row.clone()).unwrap_or_default().end;
+                    self.cancelled.entry(key.slice_ref(label)).or_insert(end);
+                }
+            }
+            RowKind::JobChild => {
+                if let Some(child) = PendingChild::decode(row.clone()).ok().filter(|child| child.grain != *grain) {
+                    out.send(&child.cancellation(grain, now));
+                }
+            }
+            RowKind::QueuedJob => {
+                let call = StoredCall::decode(row.clone()).unwrap_or_default();
+                return self.cancelled.get(call.label()).is_none_or(|end| keys::queued_number(key) >= *end);
+            }
+            _ => {}
+        }
+        false
     }
 
     fn check_due_rows(&mut self, rows: Rows, changes: &mut Changes) {

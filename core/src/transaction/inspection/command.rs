@@ -55,6 +55,7 @@ impl Listed {
         compared.refusals.clear();
         if let Some(job) = &mut compared.job {
             job.void_steps.clear();
+            job.queue = None;
         }
         let digest = hash_128(&[&encoded(&compared)]).to_vec().into();
         Self { key: key.clone(), digest, needs_version: entry.is_scheduled() && call.next == call.due }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 
 use crate::transaction::changes::{Changes, DurableCallStatus, Entry};
-use crate::transaction::job::{JOB, Jobs, OpenWait, Records, StartedJob, WAKE_INTERVAL};
+use crate::transaction::job::{JOB, Jobs, OpenWait, QUEUE, Records, StartedJob, WAKE_INTERVAL, job_name};
 use crate::transaction::retry;
 use crate::transaction::series::Series;
 use crate::transaction::stored::commit::RowChange;
@@ -118,12 +118,13 @@ impl Excerpt {
 }
 
 impl Item {
-    /// The call of an entry. `None` for a wake-up that only stands for the [jobs](Self::of_jobs) of its grain.
+    /// The call of an entry. `None` for one that only stands for the [jobs](Self::of_jobs) or the queues of its grain.
     #[must_use]
     pub fn of_call(entry: &Entry, now: u64) -> Option<Self> {
         let call = &entry.call;
         let has_failed_itself = call.deaths > 0 || call.failures > 0 && Jobs::failing_in(call).is_none();
-        if entry.is_wake_up() && !has_failed_itself && now < wall_time::after(entry.expected_at(), WAKE_UP_DELAY) {
+        let is_internal = entry.is_wake_up() || entry.is_queue_call();
+        if is_internal && !has_failed_itself && now < wall_time::after(entry.expected_at(), WAKE_UP_DELAY) {
             return None;
         }
         Some(Self::of_entry(entry, now))
@@ -215,11 +216,11 @@ impl Item {
             id: call.id.clone(),
             is_job: call.job.is_some(),
             grain: call.target(),
-            method: call.method.clone(),
+            method: job_name(&call.method).into(),
             sender: call.sender.clone(),
             sent: call.sent,
             steps: call.job.as_ref().map_or(0, |job| job.steps),
-            has_fallback: call.or.is_some(),
+            has_fallback: call.has_fallback(),
             message: Some(Excerpt::new(&call.message, usize::MAX)),
             metadata: call.metadata.clone(),
             ..Self::default()
@@ -232,6 +233,12 @@ impl Entry {
     #[must_use]
     pub fn is_wake_up(&self) -> bool {
         self.call.method == JOB && self.is_scheduled()
+    }
+
+    /// Whether this is the scheduled call of a grain with a backlog.
+    #[must_use]
+    pub fn is_queue_call(&self) -> bool {
+        self.call.method == QUEUE && self.is_scheduled()
     }
 
     /// The changes that end the backoffs of this wake-up's jobs: a copy of it in the inbox, which runs before it is

@@ -3,7 +3,7 @@
 
 use super::filter::Filter;
 use super::item::{Item, Status};
-use crate::transaction::stored::format::{JOB, SERIES, STORED_TOPIC_KIND};
+use crate::transaction::stored::format::{CHILD, JOB, QUEUE, SERIES, STORED_TOPIC_KIND};
 use crate::transaction::stored::subscription::{RESUME, SUBSCRIBE, UNSUBSCRIBE};
 use crate::work::poison::MAX_DEATHS;
 
@@ -13,6 +13,10 @@ use crate::work::poison::MAX_DEATHS;
 pub enum Refusal {
     #[error("the call `+job` resumes jobs: retry it, cancel them, or delete their grain")]
     ResumesJobs,
+    #[error("the call `+queue` resumes queued jobs: retry it, cancel them, or delete their grain")]
+    ResumesQueues,
+    #[error("the call `+child` has the result of a child job, or cancels one: retry it instead")]
+    ConcernsChild,
     #[error("the call `+every` continues a recurring call: to end that, select it by its id or by this method")]
     ContinuesSeries,
     #[error("the call `resume` delivers the stored messages of its topic, and ends with them: retry it instead")]
@@ -31,8 +35,11 @@ impl Item {
     /// # Errors
     /// The call must be kept.
     pub fn check_discard(&self, filter: &Filter) -> Result<(), Refusal> {
-        if self.method == JOB {
-            return Err(Refusal::ResumesJobs);
+        match &*self.method {
+            JOB => return Err(Refusal::ResumesJobs),
+            QUEUE => return Err(Refusal::ResumesQueues),
+            CHILD => return Err(Refusal::ConcernsChild),
+            _ => {}
         }
         // A series is due or failing for a moment, in which a command that clears a backlog must not end it.
         let is_intended = filter.id.is_some() || filter.method.is_some();

@@ -7,9 +7,11 @@ use core::mem::swap;
 use core::time::Duration;
 
 use gristmill_messages::ClusterIdentity;
+use prost::Message as _;
 
 use super::item::{Item, Status};
 use crate::transaction::changes::Entry;
+use crate::transaction::job::{QueueGroup, QueueSummary};
 use crate::transaction::stored::topic_backlog::TopicBacklog;
 
 /// A grain with this many waiting calls has a backlog, however recent they are.
@@ -25,6 +27,9 @@ const MAX_GROUPS: usize = 32;
 const MAX_ERRORS: usize = 3;
 
 const MAX_BACKLOGS: usize = 10;
+
+/// The number of groups of queues. Those of further kinds are counted without their kind.
+const MAX_QUEUE_GROUPS: usize = 64;
 
 /// The number of bytes of an error by which calls are grouped.
 const MAX_ERROR_BYTES: usize = 200;
@@ -44,6 +49,9 @@ pub struct Summary {
     /// In the same order as `backlogs`.
     #[prost(message, repeated, tag = "4")]
     pub topics: Vec<TopicBacklog>,
+    /// The queues of jobs, by kind and binding limit.
+    #[prost(message, repeated, tag = "20")]
+    pub queues: Vec<QueueGroup>,
 }
 
 /// Calls that have a status, a kind, a method and an error in common.
@@ -119,7 +127,17 @@ impl Summary {
             self.add_topic(TopicBacklog { waited, ..TopicBacklog::clone(backlog) });
         }
 
-        let item = Item::of_call(entry, now).unwrap_or_else(|| Item::of_wake_up(&entry.call, now));
+        if entry.is_queue_call() {
+            for group in QueueSummary::decode(entry.call.message.clone()).unwrap_or_default().groups {
+                self.add_queues(QueueGroup { kind: entry.call.kind.clone(), name: entry.call.name.clone(), ..group });
+            }
+        }
+
+        let item = match Item::of_call(entry, now) {
+            Some(item) => item,
+            None if entry.is_wake_up() => Item::of_wake_up(&entry.call, now),
+            None => return,
+        };
         let sleeping = item.is_sleeping.into();
         let Item { status, is_job, grain, method, mut error, since, attempts, .. } = item;
         let waited = now.saturating_sub(since);
@@ -162,6 +180,9 @@ impl Summary {
         for backlog in other.topics {
             self.add_topic(backlog);
         }
+        for group in other.queues {
+            self.add_queues(group);
+        }
     }
 
     /// The number of calls with a status.
@@ -192,7 +213,7 @@ impl Summary {
         let is_newer = |group: &&Group| unfinished.count(group.status()) > self.count(group.status());
         let groups = self.groups.iter().filter(|group| !is_newer(group));
         let groups = groups.chain(unfinished.groups.iter().filter(is_newer)).cloned().collect();
-        let mut updated = Self { groups, backlogs: self.backlogs.clone(), last: None, topics: self.topics.clone() };
+        let mut updated = Self { groups, last: None, ..self.clone() };
         for backlog in unfinished.backlogs.iter().filter(|backlog| backlog.count > backlog.earlier_count) {
             updated.backlogs.retain(|earlier| earlier.grain != backlog.grain);
             updated.add_backlog(backlog.clone());
@@ -207,6 +228,14 @@ impl Summary {
         }
         self.backlogs.sort_by_key(|it| urgency(it.count, it.since));
         self.backlogs.truncate(MAX_BACKLOGS);
+    }
+
+    fn add_queues(&mut self, mut group: QueueGroup) {
+        if self.queues.len() >= MAX_QUEUE_GROUPS && self.queues.iter().all(|known| known.kind != group.kind) {
+            group.kind.clear();
+            group.name.clear();
+        }
+        group.add_to(&mut self.queues);
     }
 
     fn add_topic(&mut self, backlog: TopicBacklog) {

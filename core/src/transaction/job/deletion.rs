@@ -12,6 +12,7 @@ use super::table::{Jobs, StartedJob};
 use crate::transaction::batch::turn::{Outgoing, Transaction};
 use crate::transaction::stored::commit::RowChange;
 use crate::transaction::stored::keys;
+use crate::transaction::stored::schema::ChildOutcome;
 
 /// A job with more crashes since its last step may crash in a replay too, and its grain could not be deleted.
 const MAX_DEATHS_FOR_REPLAY: u32 = 2;
@@ -47,7 +48,7 @@ impl Jobs {
             let has_fallback = job.call.or.as_ref().is_some_and(|fallback| !fallback.is_for(grain));
             let has_ended = transaction.rows.get(&keys::jobs(grain, &[b"C", id])) == Some(&RowChange::Clear);
             if is_cancelled(job, transaction) {
-                Self::end_in_deletion(grain, id, transaction);
+                end_silently(grain, id, transaction);
             } else if has_fallback && !has_ended && job.progress.deaths <= MAX_DEATHS_FOR_REPLAY {
                 falling_back.push(id.clone());
             }
@@ -55,10 +56,16 @@ impl Jobs {
         falling_back
     }
 
-    /// Ends a job without its fallback. The deletion removes its other rows.
-    pub fn end_in_deletion<S>(grain: &ClusterIdentity, job: &JobId, transaction: &mut Transaction<S>) {
-        transaction.rows.insert(keys::jobs(grain, &[b"C", job]), RowChange::Clear);
+    /// Ends a job that has no step left without its fallback. The deletion removes its other rows.
+    pub fn end_in_deletion<S>(&self, grain: &ClusterIdentity, job: &JobId, transaction: &mut Transaction<S>, now: u64) {
+        let answer = self.get(job).and_then(|(call, _)| call.answer(ChildOutcome::deleted(), now));
+        transaction.calls.extend(answer.map(Outgoing::Send));
+        end_silently(grain, job, transaction);
     }
+}
+
+fn end_silently<S>(grain: &ClusterIdentity, job: &JobId, transaction: &mut Transaction<S>) {
+    transaction.rows.insert(keys::jobs(grain, &[b"C", job]), RowChange::Clear);
 }
 
 fn is_cancelled<S>(job: &StartedJob, transaction: &Transaction<S>) -> bool {

@@ -50,6 +50,8 @@ pub struct Journal {
     deadlines: Deadlines,
     open_calls: BTreeMap<StepKey, OpenCall>,
     recorded: BTreeMap<StepKey, Record>,
+    /// The indexes of the records that have started children.
+    children: BTreeMap<StepKey, u32>,
     uses: BTreeMap<String, u32>,
     /// The timeouts that have to be recorded before another step begins.
     timeouts: Vec<StepKey>,
@@ -96,6 +98,12 @@ impl Journal {
         keys::step(grain, job, 0)..keys::step(grain, job, steps)
     }
 
+    /// The row of one record.
+    #[must_use]
+    pub fn row(grain: &ClusterIdentity, job: &JobId, index: u32) -> Range<Bytes> {
+        keys::only(keys::step(grain, job, index))
+    }
+
     /// Decodes the [rows](Self::rows).
     ///
     /// # Errors
@@ -118,6 +126,7 @@ impl Journal {
             }
             journal.refused.recorded(&step, index, None);
             journal.deadlines.add(&step, index);
+            journal.note_child(&step, index);
             if !step.is_timeout() {
                 journal.order.expect(index);
                 journal.expected.add(&step, index);
@@ -227,6 +236,12 @@ impl Journal {
         }
     }
 
+    /// Whether a step without a result is a call.
+    #[must_use]
+    pub fn is_open_call(&self, step: &Step) -> bool {
+        !self.open_calls.is_empty() && self.open_calls.contains_key(&StepKey::of(step))
+    }
+
     /// The calls that were reached and have no result, including those that the function has dropped.
     #[must_use]
     pub fn open_calls(&self) -> Vec<OpenCall> {
@@ -268,6 +283,7 @@ impl Journal {
     /// Notes that this attempt has stored a record.
     pub fn stored(&mut self, step: &Step, index: u32) {
         self.order.recorded(step, index);
+        self.note_child(step, index);
         if self.order.open_number(&step.name) == Some(step.number) {
             self.deadlines.add(step, index);
         }
@@ -276,6 +292,18 @@ impl Journal {
             self.races.recorded(step.clone(), index, call.is_some());
         }
         self.refused.recorded(step, index, call.map(|call| call.key.row));
+    }
+
+    /// The index of this record of a deadline, if it has started a child.
+    #[must_use]
+    pub fn child_index(&self, deadline: &Step) -> Option<u32> {
+        self.children.get(&StepKey::of(deadline)).copied()
+    }
+
+    fn note_child(&mut self, record: &Step, index: u32) {
+        if record.child.is_some() {
+            self.children.insert(StepKey::of(record), index);
+        }
     }
 
     /// Looks up a step that was just opened.

@@ -7,7 +7,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use gristmill_messages::MemberId;
 
-use super::schema::OtherWaits;
+use super::schema::{OtherWaits, Pause};
+use crate::transaction::stored::format::StoredCall;
+use crate::transaction::stored::schema::ChildOutcome;
 
 /// The id of the call that has started a job.
 pub type JobId = Bytes;
@@ -70,6 +72,9 @@ pub struct Step {
     /// In the record of a deadline: whether the wait is an `until`. Version 0.1.4 omits it.
     #[prost(bool, optional, tag = "11")]
     pub has_condition: Option<bool>,
+    /// In the record of a deadline: the wait is for a child job. That has ended unless the grain has its row.
+    #[prost(message, optional, boxed, tag = "12")]
+    pub child: Option<Box<ChildOutcome>>,
 }
 
 /// Identifies the parts whose results an [atomic step](super::AtomicStep) has recorded.
@@ -127,7 +132,7 @@ pub struct Message {
     #[prost(message, required, tag = "3")]
     pub position: Position,
     /// What the sender asks for.
-    #[prost(oneof = "Request", tags = "4, 5, 6, 7, 8, 9, 10, 12, 13, 17")]
+    #[prost(oneof = "Request", tags = "4, 5, 6, 7, 8, 9, 10, 12, 13, 17, 19, 20")]
     pub request: Option<Request>,
     /// With [`Request::Failed`], the [ids](Step::id) of the steps whose work has begun and not succeeded.
     #[prost(fixed64, repeated, tag = "11")]
@@ -144,6 +149,15 @@ pub struct Message {
     /// With [`Request::EndWait`], the index of that record.
     #[prost(uint32, tag = "18")]
     pub deadline_index: u32,
+    /// With [`Request::Failed`], the milliseconds that replace the backoff.
+    #[prost(uint64, optional, tag = "21")]
+    pub retry_after: Option<u64>,
+    /// With [`Request::Update`], the child job to start instead of running a closure.
+    #[prost(message, optional, boxed, tag = "22")]
+    pub child: Option<Box<StoredCall>>,
+    /// With [`Request::Returned`], the JSON of a child job's result.
+    #[prost(bytes = "bytes", optional, tag = "23")]
+    pub result: Option<Bytes>,
 }
 
 /// The refusals at which an attempt has stopped, and which an operator's retry asks again.
@@ -190,6 +204,12 @@ pub enum Request {
     /// An operator moves the record of this deadline to the present, unless the job has left the position.
     #[prost(message, tag = "17")]
     EndWait(Step),
+    /// Stores the [round](super::Round) that the activation has read from its queues. Only that activation has it.
+    #[prost(message, tag = "19")]
+    Round(()),
+    /// An operator pauses or resumes jobs.
+    #[prost(message, tag = "20")]
+    Pause(Pause),
 }
 
 /// See [`Request::Heartbeat`].
@@ -222,7 +242,7 @@ impl Message {
     /// Whether it is a command, and has no runner.
     #[must_use]
     pub const fn is_from_operator(&self) -> bool {
-        matches!(self.request, Some(Request::Discard(()) | Request::EndWait(_)))
+        matches!(self.request, Some(Request::Discard(()) | Request::EndWait(_) | Request::Pause(_)))
     }
 }
 

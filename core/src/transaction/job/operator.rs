@@ -7,9 +7,10 @@ use gristmill_messages::ClusterIdentity;
 
 use super::message::{Message, Runner, Step, StepKind};
 use super::schema::{ListedStep, StepEvent};
-use super::table::{Admission, JobTurn, Jobs};
-use crate::transaction::batch::turn::Transaction;
-use crate::transaction::changes::Entry;
+use super::table::{Admission, Jobs};
+use super::turn::JobTurn;
+use crate::transaction::batch::turn::{Outgoing, Transaction};
+use crate::transaction::changes::{Changes, Entry};
 use crate::transaction::stored::commit::{RowChange, Rows};
 use crate::transaction::stored::format::JOB;
 
@@ -57,8 +58,16 @@ impl Jobs {
         let mut transaction = Transaction::<()>::default();
         self.apply(discard, &mut JobTurn { grain, me, may_run: false, now, transaction: &mut transaction });
 
+        // These are for the job's parent and its children.
+        let mut sent = Changes::default();
+        for call in &transaction.calls {
+            if let Outgoing::Send(call) = call {
+                sent.send(call);
+            }
+        }
         let wake_ups = Entry::all(calls).filter(|entry| self.is_empty() && entry.call.method == JOB);
-        Some(transaction.rows.into_iter().chain(wake_ups.flat_map(|entry| entry.discard(now))).collect())
+        let rows = transaction.rows.into_iter().chain(wake_ups.flat_map(|entry| entry.discard(now)));
+        Some(rows.chain(sent.take_rows()).collect())
     }
 }
 

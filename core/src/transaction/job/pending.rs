@@ -3,7 +3,9 @@
 use super::failures::CRASHED;
 use super::message::JobId;
 use super::table::{Jobs, StartedJob};
+use super::wake_up::WAKE_INTERVAL;
 use crate::transaction::stored::format::StoredCall;
+use crate::wall_time;
 
 /// A job that has not ended.
 #[derive(Debug, PartialEq, Eq)]
@@ -17,18 +19,27 @@ pub struct PendingJob<'a> {
 }
 
 impl Jobs {
-    /// Lists the jobs, given the grain's wake-up and whether a time is the deadline of a job's wait.
+    /// Until when the queues of a grain do nothing unless it changes, given its call [`QUEUE`](super::QUEUE).
+    #[must_use]
+    pub fn backlog_due(queue_call: &StoredCall) -> Option<u64> {
+        let wake_up = wall_time::before(queue_call.due, WAKE_INTERVAL);
+        (wake_up > wall_time::after(queue_call.sent, WAKE_INTERVAL)).then_some(wake_up)
+    }
+
+    /// Lists the open jobs, given the grain's wake-up, the [time of its backlog](Self::backlog_due), and whether a time
+    /// is the deadline of a job's wait.
     ///
     /// A job that has begun to wait counts as running until the next wake-up has released it.
     pub fn pending(
         &self,
         wake_up: Option<&StoredCall>,
+        backlog_due: Option<u64>,
         has_deadline: impl Fn(&JobId, u64) -> bool,
     ) -> impl Iterator<Item = PendingJob<'_>> {
         // Unless all jobs wait, the wake-up is periodic, and its time is unrelated to theirs.
         let ends_wait =
             |time: &u64| self.iter().any(|job| job.progress.retry_at == *time || has_deadline(&job.call.id, *time));
-        let idle_until = wake_up.map(|call| call.due).filter(ends_wait);
+        let idle_until = wake_up.map(|call| call.due).filter(|due| ends_wait(due) || backlog_due == Some(*due));
         let is_woken = wake_up.is_some();
         self.iter().map(move |job| {
             let call = &*job.call;

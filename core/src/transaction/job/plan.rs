@@ -8,7 +8,9 @@ use core::time::Duration;
 use gristmill_messages::MemberId;
 
 use super::message::{JobId, Runner};
-use super::table::{JobTurn, Jobs, WAKE_INTERVAL};
+use super::table::Jobs;
+use super::turn::JobTurn;
+use super::wake_up::WAKE_INTERVAL;
 use crate::wall_time;
 
 /// How often a runner that has lost its activation reports its jobs.
@@ -129,16 +131,17 @@ impl Runners {
     /// The turn of a wake-up. It frees the jobs of lost runners and those that only wait, and schedules the next one.
     ///
     /// `waits_until` returns the first deadline of a job whose attempt does nothing but wait, and has seen the state of
-    /// this turn.
+    /// this turn. `backlog_until` is the same for the queues, if they are [pending](super::Backlog::is_pending).
     pub fn wake_up<S>(
         &self,
         jobs: &mut Jobs,
         waits_until: impl Fn(&JobId) -> Option<u64>,
+        backlog_until: Option<u64>,
         is_alive: &dyn Fn(MemberId) -> bool,
         turn: &mut JobTurn<'_, S>,
     ) {
         let now = turn.now;
-        let mut first = u64::MAX;
+        let mut first = if jobs.backlog.is_pending() { backlog_until.unwrap_or(now) } else { u64::MAX };
         let before: Vec<_> = jobs.jobs.iter().map(|(id, job)| (id.clone(), job.progress)).collect();
         for (id, progress) in before {
             let other = progress.runner.filter(|runner| *runner != self.me);

@@ -1,5 +1,5 @@
 //! The types that are generated from `proto/internal/job.proto`: see `proto/README.md`.
-#![allow(clippy::all, reason = "generated code")]
+#![allow(unreachable_pub, clippy::all, reason = "generated code")]
 
 use gristmill_messages::ClusterIdentity;
 

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 
 use super::message::JobId;
-use super::table::{Jobs, wake_up_id};
+use super::table::Jobs;
+use super::wake_up::wake_up_id;
 use crate::transaction::changes::Entry;
 use crate::transaction::stored::commit::Rows;
 use crate::transaction::stored::keys::{self, Table};

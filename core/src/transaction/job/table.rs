@@ -1,7 +1,6 @@
 //! The jobs of a grain, and how turns change them.
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -13,36 +12,52 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
+use super::backlog::{Backlog, MAX_QUEUE_ROWS, QueueId};
+use super::children::Children;
 use super::failures::{CRASHED, FailingJob, Failures};
 use super::map::JobMap;
 use super::message::{Divergence, JobId, Message, Position, Refusals, Request, Runner, Step};
+use super::schema::Pause;
+use super::turn::{JobError, JobTurn};
 use crate::placement::memory::estimate_jobs;
-use crate::transaction::batch::turn::{Outgoing, Transaction};
-use crate::transaction::changes::STANDBY;
+use crate::transaction::batch::turn::Outgoing;
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::retry::{self, Replacement};
+use crate::transaction::stored::child::job_name;
 use crate::transaction::stored::commit::{RowChange, Rows};
-use crate::transaction::stored::format::{JOB, MAX_STEPS, StoredCall, encoded, hash_128};
+use crate::transaction::stored::format::{StoredCall, encoded};
 use crate::transaction::stored::keys;
+use crate::transaction::stored::schema::ChildOutcome;
 use crate::wall_time;
-use crate::work::concurrency::{MAX_JOBS, MAX_TOTAL_JOBS, has_room_for_job};
+use crate::work::concurrency::{MAX_CANCELLATIONS, MAX_CHILDREN, MAX_TOTAL_JOBS, has_room_for_job};
 use crate::work::poison::{self, AfterCrash};
 use crate::work::retry::{backoff, has_expired};
-
-/// How soon the wake-up is due while a job runs.
-pub const WAKE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The backoff of a held job stops growing at this many failures, so that it resumes within a minute of a deploy.
 const MAX_HELD_FAILURES: u32 = 6;
 
+/// A step that asks for a shorter backoff would retry as fast as its failures are stored.
+const MIN_RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// The memory of a queue or a child, for the budget.
+const ROW_BYTES: usize = 400;
+
 /// The jobs of a grain that have not ended. A turn changes a clone, whose cost does not depend on their number.
 #[derive(Debug, Clone, Default)]
 pub struct Jobs {
+    /// Those that are open.
     pub(super) jobs: JobMap<StartedJob>,
-    /// This activation has scheduled the wake-up within [`WAKE_INTERVAL`], and it has not run yet.
-    is_watched: bool,
-    /// Until this time, that wake-up is [on standby](Self::stand_by).
-    standby_until: u64,
+    pub(super) backlog: Backlog,
+    pub(super) children: Children,
+    /// The kind has limits, so each new job is queued.
+    is_limited: bool,
+    /// This activation has scheduled the wake-up within [`WAKE_INTERVAL`](super::WAKE_INTERVAL), and it has not run
+    /// yet.
+    pub(super) is_watched: bool,
+    /// The schedule has the call [`QUEUE`](super::QUEUE).
+    pub(super) has_queue_call: bool,
+    /// Until this time, the wake-up is [on standby](Self::stand_by).
+    pub(super) standby_until: u64,
     /// The size of the messages of all jobs.
     argument_bytes: usize,
 }
@@ -51,6 +66,7 @@ pub struct Jobs {
 pub(crate) struct StartedJob {
     pub(crate) call: Arc<StoredCall>,
     pub(crate) progress: Progress,
+    pub(super) queue: QueueId,
     failures: Option<Arc<Failures>>,
 }
 
@@ -76,21 +92,6 @@ pub(crate) struct Progress {
     is_held: bool,
 }
 
-/// A running turn of a grain with jobs.
-#[derive(Debug)]
-pub struct JobTurn<'a, S> {
-    /// The grain.
-    pub grain: &'a ClusterIdentity,
-    /// Its activation.
-    pub me: Runner,
-    /// False if the member is stopping, so that new jobs are left to the next activation.
-    pub may_run: bool,
-    /// The wall clock.
-    pub now: u64,
-    /// The changes of the turn.
-    pub transaction: &'a mut Transaction<S>,
-}
-
 /// The result of validating the request of a runner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Admission {
@@ -102,22 +103,12 @@ pub enum Admission {
     Stale,
 }
 
-/// A turn or an activation must fail.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum JobError {
-    /// The grain has too many jobs.
-    #[error("a grain has at most {MAX_JOBS} jobs at a time; spread them over several grains")]
-    TooMany,
-    /// A row is damaged.
-    #[error("the stored row {0} is not part of a job")]
-    Malformed(String),
-}
-
 impl Jobs {
     /// The rows that an activation loads after the version of its record, and a limit for their number.
     #[must_use]
     pub fn rows(grain: &ClusterIdentity) -> (Range<Bytes>, usize) {
-        (keys::jobs(grain, &[b"C"])..keys::jobs(grain, &[b"Q"]), 3 * MAX_TOTAL_JOBS)
+        let limit = 3 * MAX_TOTAL_JOBS + MAX_QUEUE_ROWS + MAX_CANCELLATIONS + MAX_CHILDREN;
+        (keys::jobs(grain, &[b"C"])..keys::jobs(grain, &[b"S"]), limit)
     }
 
     /// Decodes the [rows](Self::rows).
@@ -129,24 +120,43 @@ impl Jobs {
         let calls = keys::prefixed(keys::jobs(grain, &[b"C"]));
         let mut jobs = JobMap::default();
         for (key, row) in rows.range(calls) {
-            let job = StartedJob::decode(grain, row, &rows)
-                .ok_or_else(|| JobError::Malformed(format!("{}", key.escape_ascii())))?;
+            let job = StartedJob::decode(grain, row, &rows).ok_or_else(|| JobError::malformed(key))?;
             jobs.insert(job.call.id.clone(), job);
         }
         let argument_bytes = jobs.values().map(|job| job.call.message.len()).sum();
-        Ok(Self { jobs, is_watched: false, standby_until: 0, argument_bytes })
+        let backlog = Backlog::load(grain, &rows)?;
+        let children = Children::load(grain, &rows)?;
+        Ok(Self { jobs, has_queue_call: backlog.is_pending(), backlog, children, argument_bytes, ..Self::default() })
     }
 
-    /// Whether the grain has no jobs.
+    /// Sets whether the kind has limits.
+    #[must_use]
+    pub fn with_limits(self, is_limited: bool) -> Self {
+        Self { is_limited, ..self }
+    }
+
+    /// Whether the grain has no open job, and no [pending](Backlog::is_pending) backlog.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.jobs.is_empty()
+        self.jobs.is_empty() && !self.backlog.is_pending()
+    }
+
+    /// Its queues.
+    #[must_use]
+    pub const fn backlog(&self) -> &Backlog {
+        &self.backlog
+    }
+
+    /// Whether the activation needs a [`Scheduler`](super::Scheduler) from now on.
+    #[must_use]
+    pub fn needs_scheduler(&self) -> bool {
+        self.backlog.rows() > 0 || self.is_limited && !self.jobs.is_empty()
     }
 
     /// Their share of the estimate for the memory budget.
     #[must_use]
     pub fn estimated_memory(&self) -> usize {
-        estimate_jobs(self.jobs.size(), self.argument_bytes)
+        estimate_jobs(self.jobs.size(), self.argument_bytes) + ROW_BYTES * (self.backlog.rows() + self.children.len())
     }
 
     /// Whether a job may be running, so that the grain is not idle.
@@ -175,8 +185,9 @@ impl Jobs {
     /// Whether a job is at this position, and has failed there for a day.
     #[must_use]
     pub fn has_expired(&self, job: &JobId, at: Position, now: u64) -> bool {
-        let Some(StartedJob { progress, .. }) = self.jobs.get(job) else { return false };
-        progress.position == at && at.failures > 0 && !progress.is_held && has_expired(progress.failing_since, now)
+        let Some(StartedJob { call, progress, .. }) = self.jobs.get(job) else { return false };
+        let is_failing = progress.position == at && at.failures > 0 && !progress.is_held;
+        is_failing && !call.is_child() && has_expired(progress.failing_since, now)
     }
 
     /// The jobs that are held, with their errors as the descriptions.
@@ -187,17 +198,6 @@ impl Jobs {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &StartedJob> {
         self.jobs.values()
-    }
-
-    /// The method and the error of the failing job that a [wake-up](Self::schedule_wake_up) names.
-    pub(crate) fn failing_in(wake_up: &StoredCall) -> Option<(&str, &str)> {
-        let text = wake_up.last_error.as_str();
-        match wake_up.failing_job.as_deref() {
-            Some("") => None,
-            Some(name) => Some((name, text.strip_prefix(&error_prefix(name)).unwrap_or(text))),
-            // In a row of version 0.1.2, only the text has the name.
-            None => text.strip_prefix("job `")?.split_once("`: "),
-        }
     }
 
     /// The jobs that a runner has claimed.
@@ -217,14 +217,43 @@ impl Jobs {
         self.jobs.get(job).is_some_and(|job| job.progress.runner == Some(runner))
     }
 
-    /// Starts the job of a durable call. One that was a dead letter resumes after its recorded steps.
+    /// Opens or queues the job of a durable call.
     ///
     /// # Errors
-    /// The grain has too many jobs.
+    /// The grain has too many jobs or queues.
     pub fn start<S>(&mut self, call: StoredCall, turn: &mut JobTurn<'_, S>) -> Result<(), JobError> {
-        if !has_room_for_job(call.job_depth, self.jobs.values().map(|job| job.call.job_depth)) {
+        if self.may_be_awaited_by_its_queue(&call) {
+            return self.open_child(call, turn);
+        }
+        // The open jobs of a kind without limits may wait for a nested one, so that must not be queued behind others.
+        let may_open = !self.backlog.is_pending() || call.job_depth > 0 && self.has_room(&call);
+        if self.is_limited || !may_open {
+            self.backlog.enqueue(&call, turn)?;
+            self.watch(turn);
+        } else if self.has_room(&call) {
+            self.open(call, turn);
+        } else {
             return Err(JobError::TooMany);
         }
+        Ok(())
+    }
+
+    /// Carries out an operator's command.
+    ///
+    /// # Errors
+    /// The grain has too many queues.
+    pub fn pause<S>(&mut self, pause: &Pause, turn: &mut JobTurn<'_, S>) -> Result<(), JobError> {
+        self.backlog.pause(pause, turn)?;
+        self.schedule_wake_up(None, turn);
+        Ok(())
+    }
+
+    fn has_room(&self, call: &StoredCall) -> bool {
+        has_room_for_job(call.job_depth, self.jobs.values().map(|job| job.call.job_depth))
+    }
+
+    /// A job that was a dead letter resumes after its recorded steps.
+    pub(super) fn open<S>(&mut self, call: StoredCall, turn: &mut JobTurn<'_, S>) {
         let id = call.id.clone();
         let steps = call.job.as_ref().map_or(0, |job| job.steps);
         let progress = Progress {
@@ -234,9 +263,8 @@ impl Jobs {
         };
         turn.put(keys::jobs(turn.grain, &[b"C", &id]), RowChange::Set(encoded(&call)));
         self.argument_bytes = self.argument_bytes - self.argument_bytes_of(&id) + call.message.len();
-        self.jobs.insert(id.clone(), StartedJob { call: Arc::new(call), progress, failures: None });
+        self.jobs.insert(id.clone(), StartedJob::new(call, progress, None));
         self.change(&id, turn, |_| {});
-        Ok(())
     }
 
     /// Begins a turn that runs on behalf of a job, so that the jobs which it leads to are nested in this one.
@@ -254,6 +282,9 @@ impl Jobs {
                 |job: &StartedJob| job.failing().is_some() && position.steps == job.progress.position.steps;
             let is_meant = |job: &StartedJob| position.failures == 0 || still_fails(job);
             return if self.jobs.get(job).is_some_and(is_meant) { Admission::New } else { Admission::Stale };
+        }
+        if matches!(request, Some(Request::Round(()) | Request::Pause(_))) {
+            return Admission::New;
         }
         if matches!(request, Some(Request::EndWait(_))) {
             let is_unchanged = self.get(job).is_some_and(|(_, at)| at.steps == position.steps);
@@ -281,7 +312,10 @@ impl Jobs {
         match message.request.take() {
             Some(Request::Claim(())) => self.change(&job, turn, |progress| progress.runner = Some(runner)),
             // A deletion sends the fallbacks of the jobs that it finds, but this one has not failed.
-            Some(Request::Update(_)) if turn.transaction.is_deletion() => self.remove(&job, turn),
+            Some(Request::Update(_)) if turn.transaction.is_deletion() => {
+                self.answer(&job, ChildOutcome::deleted(), turn);
+                self.remove(&job, turn);
+            }
             Some(Request::Record(step) | Request::Update(step)) => {
                 turn.put(keys::step(turn.grain, &job, position.steps), RowChange::Set(encoded(&step)));
                 let position = Position { steps: position.steps.saturating_add(1), failures: 0 };
@@ -289,7 +323,10 @@ impl Jobs {
                     *old = Progress { position, runner: Some(runner), ..Progress::default() }
                 });
             }
-            Some(Request::Returned(()) | Request::Discard(())) => self.discard(&job, turn),
+            Some(Request::Returned(()) | Request::Discard(())) => {
+                self.answer(&job, ChildOutcome { result: message.result, error: None }, turn);
+                self.discard(&job, turn);
+            }
             Some(Request::Rejected(error)) => self.reject(&job, error, message.refusals.unwrap_or_default(), turn),
             Some(Request::Failed(error)) => self.fail(error, message, turn),
             Some(Request::Recovered(())) => self.reset_failures(&job, turn),
@@ -315,7 +352,7 @@ impl Jobs {
                     self.schedule_wake_up(None, turn);
                 }
             }
-            None => {}
+            Some(Request::Round(()) | Request::Pause(_)) | None => {}
         }
     }
 
@@ -357,65 +394,13 @@ impl Jobs {
         }
     }
 
-    /// Schedules the wake-up for a time, or within [`WAKE_INTERVAL`]. It is listed as a failing call while a job fails,
-    /// with the attempts and the error of the job that has failed most often since its last step. It counts as
-    /// sent when that job began to fail, or else when the oldest job started.
-    pub(super) fn schedule_wake_up<S>(&mut self, later: Option<u64>, turn: &mut JobTurn<'_, S>) {
-        self.is_watched = later.is_none() && !self.is_empty();
-        self.standby_until = 0;
-        // A member that is stopping runs no job, so the next owner has to find the wake-up due.
-        let due = later.or_else(|| (!turn.may_run).then_some(turn.now));
-        turn.transaction.calls.push(self.wake_up(turn.grain, due, turn.now));
-    }
-
-    /// Puts the wake-up that this turn has scheduled on standby. The sweeper keeps finding it, so it reactivates the
-    /// grain after a crash. But this activation need not run it, and operators do not see it as late.
-    pub fn stand_by<S>(&mut self, turn: &mut JobTurn<'_, S>) {
-        if let Some(Outgoing::Schedule(_, call)) = turn.transaction.calls.last_mut().filter(|_| self.is_watched) {
-            call.next = call.due;
-            call.due = wall_time::after(call.due, STANDBY);
-            self.standby_until = wall_time::after(turn.now, STANDBY);
-        }
-    }
-
-    /// See [`stand_by`](Self::stand_by).
-    #[must_use]
-    pub const fn is_on_standby(&self, now: u64) -> bool {
-        now < self.standby_until
-    }
-
-    /// The wake-up that a flush schedules, so that a job that waits sees its state even if the process crashes then.
-    #[must_use]
-    pub fn wake_up_for_flush(&self, grain: &ClusterIdentity, now: u64) -> Option<Outgoing> {
-        (!self.is_empty() && !self.is_watched).then(|| self.wake_up(grain, None, now))
-    }
-
-    fn wake_up(&self, grain: &ClusterIdentity, later: Option<u64>, now: u64) -> Outgoing {
-        let id = wake_up_id();
-        if self.is_empty() {
-            return Outgoing::Unschedule(id);
-        }
-
-        let mut call = StoredCall::new(grain, JOB, Bytes::new(), u128::from_be_bytes(id));
-        call.sender = Some(grain.clone());
-        call.due = later.unwrap_or(wall_time::after(now, WAKE_INTERVAL));
-        call.sent = self.jobs.values().map(|job| job.call.waits_since()).fold(now, u64::min);
-        if let Some(job) = self.jobs.values().filter_map(StartedJob::failing).max_by_key(|job| job.attempts) {
-            call.failures = job.attempts;
-            call.sent = job.since.min(now);
-            call.failing_job = Some(job.method.into());
-            call.last_error = error_prefix(job.method) + job.error;
-        }
-        Outgoing::Schedule(id, call)
-    }
-
     /// Ends a turn in which the user's code has run: starts and cancels the jobs that it has sent to its own grain and
     /// cancelled, in the same commit. Returns `None` if the jobs are unchanged.
     ///
     /// A job that waits has to see a saved state even if the process crashes now, so that needs the wake-up.
     ///
     /// # Errors
-    /// The grain would have too many jobs.
+    /// The grain would have too many jobs, queues or cancellations.
     pub fn end_turn<S>(&self, has_saved: bool, turn: &mut JobTurn<'_, S>) -> Result<Option<Self>, JobError> {
         if turn.transaction.is_deletion() {
             return Ok(None);
@@ -427,15 +412,10 @@ impl Jobs {
                     changed.get_or_insert_with(|| self.clone()).start(call, turn)?;
                     continue;
                 }
-                Outgoing::Cancel(label, what) => match &*changed.as_ref().unwrap_or(self).labelled(&label) {
-                    [] => Outgoing::Cancel(label, what),
-                    jobs => {
-                        for job in jobs {
-                            changed.get_or_insert_with(|| self.clone()).discard(job, turn);
-                        }
-                        Outgoing::Unschedule(label)
-                    }
-                },
+                Outgoing::Cancel(label, _) if changed.as_ref().unwrap_or(self).may_have_label(&label) => {
+                    changed.get_or_insert_with(|| self.clone()).cancel(&label, turn)?;
+                    Outgoing::Unschedule(label)
+                }
                 other => other,
             };
             turn.transaction.calls.push(call);
@@ -446,6 +426,18 @@ impl Jobs {
         Ok(changed)
     }
 
+    /// Cancels the open and the queued jobs with a label.
+    pub(super) fn cancel<S>(&mut self, label: &[u8], turn: &mut JobTurn<'_, S>) -> Result<(), JobError> {
+        if self.backlog.length(QueueId::GRAIN) > 0 {
+            self.backlog.cancel(label, turn)?;
+            self.watch(turn);
+        }
+        for job in Vec::from_iter(self.labelled(label).cloned()) {
+            self.discard(&job, turn);
+        }
+        Ok(())
+    }
+
     pub(super) fn change<S>(&mut self, id: &JobId, turn: &mut JobTurn<'_, S>, change: impl FnOnce(&mut Progress)) {
         let Some(StartedJob { progress, .. }) = self.jobs.get_mut(id) else { return };
         let before = *progress;
@@ -454,6 +446,7 @@ impl Jobs {
         // A plan depends on nothing else, so a step needs no new one.
         if progress.runner != before.runner || progress.retry_at != before.retry_at {
             self.jobs.list_change(id.clone());
+            self.end_claim(id, before.runner, turn);
         }
         self.watch(turn);
         if cfg!(debug_assertions) {
@@ -470,9 +463,18 @@ impl Jobs {
         assert!(self.is_watched, "a job has changed without a wake-up");
     }
 
-    fn watch<S>(&mut self, turn: &mut JobTurn<'_, S>) {
-        if !self.is_watched || self.is_empty() {
-            self.schedule_wake_up(None, turn);
+    /// Only its runner knows when a job has last begun a step. For any other, that may have been just now.
+    fn end_claim<S>(&mut self, id: &JobId, runner: Option<Runner>, turn: &mut JobTurn<'_, S>) {
+        let is_foreign = self.is_limited && runner.is_some_and(|runner| runner != turn.me);
+        let Some(job) = self.jobs.get(id).filter(|_| is_foreign) else { return };
+        self.backlog.note_step(job.queue, job.call.queue(), turn.now, turn);
+        self.backlog.note_step(QueueId::GRAIN, None, turn.now, turn);
+    }
+
+    /// Sends the outcome of a job to its parent, if it is a child.
+    fn answer<S>(&self, id: &JobId, outcome: ChildOutcome, turn: &mut JobTurn<'_, S>) {
+        if let Some(answer) = self.get(id).and_then(|(call, _)| call.answer(outcome, turn.now)) {
+            turn.send(answer);
         }
     }
 
@@ -480,22 +482,26 @@ impl Jobs {
         self.jobs.get(id).map_or(0, |job| job.call.message.len())
     }
 
-    fn labelled(&self, label: &[u8]) -> Vec<JobId> {
-        let has_label = |job: &StartedJob| job.call.job.as_ref().is_some_and(|job| job.label == label);
-        self.jobs.iter().filter(|(_, job)| has_label(job)).map(|(id, _)| id.clone()).collect()
+    fn labelled(&self, label: &[u8]) -> impl Iterator<Item = &JobId> {
+        self.jobs.iter().filter(move |(_, job)| job.call.label() == label).map(|(id, _)| id)
+    }
+
+    /// A turn cannot read the labels of queued jobs.
+    fn may_have_label(&self, label: &[u8]) -> bool {
+        self.backlog.length(QueueId::GRAIN) > 0 || self.labelled(label).next().is_some()
     }
 
     fn fail<S>(&mut self, error: String, message: Message, turn: &mut JobTurn<'_, S>) {
-        let Message { job, failed_steps, divergence, refusals, has_open_calls, .. } = message;
+        let Message { job, failed_steps, divergence, refusals, has_open_calls, retry_after, .. } = message;
         let id = &job;
-        let Some(StartedJob { call, progress, failures }) = self.jobs.get_mut(id) else { return };
+        let Some(StartedJob { call, progress, failures, .. }) = self.jobs.get_mut(id) else { return };
         let mut position = progress.position;
         let now = turn.now;
         let is_held = divergence.is_some_and(|divergence| divergence.is_held);
         // The time for which a job was held does not count towards its fallback.
         let is_released = progress.is_held && !is_held;
         let failing_since = if position.failures == 0 || is_released { now } else { progress.failing_since };
-        if !is_held && !has_open_calls && call.or.is_some() && has_expired(failing_since, now) {
+        if !is_held && !has_open_calls && call.has_fallback() && has_expired(failing_since, now) {
             self.reject(id, error, Refusals::default(), turn);
             return;
         }
@@ -507,7 +513,9 @@ impl Jobs {
         turn.put(keys::jobs(turn.grain, &[b"F", id]), RowChange::Set(encoded(failures)));
 
         let backoff = backoff(id, if is_held { position.failures.min(MAX_HELD_FAILURES) } else { position.failures });
-        let method = call.method.clone();
+        let requested = retry_after.filter(|_| !is_held).map(Duration::from_millis);
+        let backoff = requested.map_or(backoff, |delay| delay.max(MIN_RETRY_AFTER));
+        let method = job_name(&call.method).into();
         turn.transaction.events.push(CallEvent::Retried { target: turn.grain.clone(), method, error, backoff });
 
         // The change then schedules the wake-up again, with this failure.
@@ -539,7 +547,7 @@ impl Jobs {
         turn.transaction.events.push(event);
         match replacement {
             Replacement::Fallback(call) => {
-                turn.transaction.calls.push(Outgoing::Send(call));
+                turn.send(call);
                 self.discard(id, turn);
             }
             Replacement::DeadLetter(key, row) => {
@@ -552,11 +560,7 @@ impl Jobs {
 
     /// Removes a job with its steps.
     fn discard<S>(&mut self, id: &JobId, turn: &mut JobTurn<'_, S>) {
-        let steps = self.get(id).map_or(0, |(_, position)| position.steps);
-        // A damaged row may claim billions of steps.
-        for index in 0..steps.min(MAX_STEPS) {
-            turn.put(keys::step(turn.grain, id, index), RowChange::Clear);
-        }
+        turn.clear_steps(id, self.get(id).map_or(0, |(_, position)| position.steps));
         self.remove(id, turn);
     }
 
@@ -564,6 +568,8 @@ impl Jobs {
         if self.failures(id).is_some() {
             turn.put(keys::jobs(turn.grain, &[b"F", id]), RowChange::Clear);
         }
+        self.children.cancel(id, turn);
+        self.end_claim(id, self.jobs.get(id).and_then(|job| job.progress.runner), turn);
         self.argument_bytes -= self.argument_bytes_of(id);
         self.jobs.remove(id);
         for row in [b"C", b"P"] {
@@ -574,13 +580,17 @@ impl Jobs {
 }
 
 impl StartedJob {
+    fn new(call: StoredCall, progress: Progress, failures: Option<Arc<Failures>>) -> Self {
+        Self { queue: QueueId::of(call.queue()), call: Arc::new(call), progress, failures }
+    }
+
     /// Decodes the row of a job's call, and the job's other rows. `None` if one is damaged or missing.
     fn decode(grain: &ClusterIdentity, row: &Bytes, rows: &BTreeMap<Bytes, Bytes>) -> Option<Self> {
         let call = StoredCall::decode(row.clone()).ok()?;
         let progress = Progress::decode(rows.get(&keys::jobs(grain, &[b"P", &call.id]))?.clone()).ok()?;
         let failures = rows.get(&keys::jobs(grain, &[b"F", &call.id])).cloned().map(Failures::decode);
         let failures = failures.transpose().ok()?.map(Arc::new);
-        Some(Self { call: Arc::new(call), progress, failures })
+        Some(Self::new(call, progress, failures))
     }
 
     /// `None` unless it has failed since its last step. A single crash does not count, because it is rarely its fault.
@@ -591,30 +601,10 @@ impl StartedJob {
         let error = if crashes > position.failures { CRASHED } else { self.last_error() };
         // Version 0.1.2 stores no time for a crash.
         let since = if failing_since > 0 { failing_since } else { self.call.waits_since() };
-        (attempts > 0).then_some(FailingJob { method: &self.call.method, attempts, since, error })
+        (attempts > 0).then_some(FailingJob { method: job_name(&self.call.method), attempts, since, error })
     }
 
     pub(crate) fn last_error(&self) -> &str {
         self.failures.as_ref().map_or("", |failures| &failures.last_error)
     }
-}
-
-impl<S> JobTurn<'_, S> {
-    /// Changes a row. It needs the grain's record, whose version fences stale activations, but does not count against
-    /// the limits of a turn.
-    fn put(&mut self, key: Bytes, change: RowChange) {
-        self.transaction.changes = self.transaction.changes.max(1);
-        self.transaction.rows.insert(key, change);
-    }
-}
-
-/// The id of the wake-up in the schedule of its grain.
-#[must_use]
-pub fn wake_up_id() -> [u8; 16] {
-    hash_128(&[JOB.as_bytes(), &[]])
-}
-
-/// What precedes the error of a job in the wake-up. Version 0.1.2 parses it, so it never changes.
-fn error_prefix(job: &str) -> String {
-    format!("job `{job}`: ")
 }

@@ -98,7 +98,7 @@ impl Grain {
 
     fn wake_up(&mut self, waits_until: Option<u64>, is_alive: bool) {
         let runners = Runners::new(self.me, NOW);
-        self.turn(|jobs, turn| runners.wake_up(jobs, |_| waits_until, &|_| is_alive, turn));
+        self.turn(|jobs, turn| runners.wake_up(jobs, |_| waits_until, None, &|_| is_alive, turn));
     }
 
     fn plan(&self, runners: &Runners, is_alive: bool) -> Plan {

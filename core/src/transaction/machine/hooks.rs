@@ -8,7 +8,7 @@ use alloc::boxed::Box;
 
 use crate::transaction::batch::hook::{Hook, HookTurn};
 use crate::transaction::series::Series;
-use crate::transaction::stored::format::{JOB, StoredCall, Successor};
+use crate::transaction::stored::format::{JOB, QUEUE, StoredCall, Successor};
 use crate::transaction::stored::subscription::DEFERRED;
 
 impl HookTurn {
@@ -40,7 +40,7 @@ impl HookTurn {
             // A series that fails cannot evaluate its rule, and would never reach its successor.
             return stored.failures == 0 && next_run(stored).min(stored.next) <= self.ended;
         }
-        let is_internal = [JOB, DEFERRED].contains(&&*stored.method);
+        let is_internal = [JOB, QUEUE, DEFERRED].contains(&&*stored.method);
         !is_internal && (stored.next <= self.ended || stored.failures > 0)
     }
 

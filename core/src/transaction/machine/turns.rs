@@ -334,7 +334,11 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         batch.events.extend(events);
         if let Some(index_entries) = deletes {
             batch.state = Some(NewData::Cleared);
-            batch.deletion = Some(Box::new(Deletion::new(&self.grain, transaction.may_have_orphans)));
+            let labels = calls.iter().filter_map(|call| match call {
+                Outgoing::Cancel(label, _) => Some(*label),
+                _ => None,
+            });
+            batch.deletion = Some(Box::new(Deletion::new(&self.grain, transaction.may_have_orphans, labels)));
             for change in batch.changes.schedule.values_mut() {
                 // The successor of the call that deletes the grain.
                 change.new = None;

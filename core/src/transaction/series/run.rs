@@ -24,6 +24,9 @@ pub(super) struct SentRun {
     pub(super) sent: u64,
     #[prost(bool, tag = "4")]
     is_job: bool,
+    /// The label of a job, by which it is found while it is queued. Version 0.1.4 drops it.
+    #[prost(bytes = "bytes", tag = "5")]
+    label: Bytes,
 }
 
 /// Copies a call and its fallback for the run at `due`. The ids are derived, so that a run which is repeated after a
@@ -36,7 +39,8 @@ pub(super) fn copy_for(call: &StoredCall, due: u64) -> StoredCall {
 
 impl SentRun {
     pub(super) fn new(run: &StoredCall) -> Self {
-        Self { target: run.target(), id: run.id.clone(), sent: run.sent, is_job: run.job.is_some() }
+        let label = Bytes::copy_from_slice(run.label());
+        Self { target: run.target(), id: run.id.clone(), sent: run.sent, is_job: run.job.is_some(), label }
     }
 
     /// Where the run may be once it has left the schedule of `sender`, in the order in which it moves.
@@ -47,9 +51,15 @@ impl SentRun {
             ranges.push(keys::only(Table::Schedule.key(&self.target, &[&self.id])));
         }
         if self.is_job {
+            ranges.push(keys::only(self.queued_key()));
             ranges.push(keys::only(keys::jobs(&self.target, &[b"C", &self.id])));
         }
         ranges
+    }
+
+    /// The key of the row that it has while it is a queued job.
+    pub(super) fn queued_key(&self) -> Bytes {
+        keys::queued_label(&self.target, &self.label, &self.id)
     }
 
     /// Whether the run is among the first calls of an inbox, or behind them. Reading all of a long inbox would add to

@@ -15,6 +15,12 @@ use super::topic_backlog::TopicBacklog;
 /// The name of a job's [`Message`](crate::transaction::job::Message), and the method of the wake-up.
 pub const JOB: &str = "+job";
 
+/// The method of the scheduled call that a grain has while it has a [backlog](crate::transaction::job::Backlog).
+pub const QUEUE: &str = "+queue";
+
+/// The method of the calls between a child job and its parent, and the suffix of the child's own.
+pub const CHILD: &str = "+child";
+
 /// The method of the scheduled call that stores a [`Series`](crate::transaction::series::Series).
 pub const SERIES: &str = "+every";
 
@@ -137,6 +143,9 @@ pub struct StoredJob {
     /// The indexes of the records that a replay ignores, because an operator's retry runs their refused steps again.
     #[prost(uint32, repeated, tag = "3")]
     pub void_steps: Vec<u32>,
+    /// The name of its queue. `None` for the default queue. Version 0.1.4 drops it.
+    #[prost(string, optional, tag = "4")]
+    pub queue: Option<String>,
 }
 
 /// The trace context of a [`StoredCall`], apart from its `traceparent`.
@@ -272,7 +281,18 @@ impl StoredCall {
     /// Whether its turn runs a method of the application. Any other call is neither limited nor blamed for a crash.
     #[must_use]
     pub fn runs_user_code(&self) -> bool {
-        self.job.is_none() && self.method != JOB && !self.is_series() && self.kind != STORED_TOPIC_KIND
+        self.job.is_none() && !is_for_jobs(&self.method) && !self.is_series() && self.kind != STORED_TOPIC_KIND
+    }
+
+    /// The name of its job's queue, unless that is the default one.
+    #[must_use]
+    pub fn queue(&self) -> Option<&str> {
+        self.job.as_ref()?.queue.as_deref()
+    }
+
+    /// The id by which its job is cancelled.
+    pub(crate) fn label(&self) -> &[u8] {
+        self.job.as_ref().map_or(&[], |job| &job.label)
     }
 
     /// Whether it stores a recurring call.
@@ -285,10 +305,10 @@ impl StoredCall {
         self.kind == grain.kind && self.name == grain.identity
     }
 
-    /// Whether both have the same target, method, message and fallback.
+    /// Whether both have the same target, method, message, queue and fallback.
     pub(crate) fn is_equal(&self, other: &Self) -> bool {
         let fallback = |call: &Self| call.or.as_deref().map(Self::hash);
-        self.hash() == other.hash() && fallback(self) == fallback(other)
+        self.hash() == other.hash() && self.queue() == other.queue() && fallback(self) == fallback(other)
     }
 
     /// Records the error of an attempt of this call. In a wake-up, it replaces that of a job.
@@ -314,6 +334,12 @@ impl StoredCall {
     pub fn hash_of_name(name: &str) -> [u8; 16] {
         hash_128(&[name.as_bytes()])
     }
+}
+
+/// Whether the jobs of a grain handle the calls with this method, and not the program.
+#[must_use]
+pub fn is_for_jobs(method: &str) -> bool {
+    [JOB, QUEUE, CHILD].contains(&method)
 }
 
 pub(crate) fn hash_128(fields: &[&[u8]]) -> [u8; 16] {

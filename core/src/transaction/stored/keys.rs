@@ -15,6 +15,11 @@
 //! | `J`, grain, `F`, id of the call | its [`Failures`](crate::transaction::job::Failures), if it has any |
 //! | `J`, grain, `P`, id of the call | its progress |
 //! | `J`, grain, `S`, id of the call, index of 4 bytes | [`Step`](crate::transaction::job::Step): a recorded step |
+//! | `J`, grain, `QC`, label | a pending cancellation of queued jobs |
+//! | `J`, grain, `QQ`, id of a queue | its length, rate and pause |
+//! | `J`, grain, `R`, id of the call, index of 4 bytes | a child of that job, until it has answered |
+//! | `J`, grain, `T`, id of a queue, number | [`StoredCall`](crate::transaction::StoredCall): a queued job |
+//! | `J`, grain, `U`, label, id of the call | where that job is queued |
 //! | `I` … | an index entry |
 //! | a `Q` or `S` key, then 1 | empty: an attempt marker, which only version 0.1.1 writes |
 //!
@@ -33,6 +38,15 @@ use gristmill_messages::ClusterIdentity;
 
 /// The number of slots. Grains are hashed to slots, and each slot is swept by one member.
 pub const SLOTS: u8 = 16;
+
+/// What follows the grain in the `J` rows of queues and children. Version 0.1.4 loads none of them.
+pub(crate) mod job_rows {
+    pub(crate) const CANCELLATION: &[u8] = b"QC";
+    pub(crate) const QUEUE: &[u8] = b"QQ";
+    pub(crate) const CHILD: &[u8] = b"R";
+    pub(crate) const QUEUED: &[u8] = b"T";
+    pub(crate) const LABEL: &[u8] = b"U";
+}
 
 /// The rows whose keys begin with one letter and a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -112,6 +126,11 @@ pub enum RowKind<'a> {
     JobFailures,
     JobProgress,
     JobStep,
+    /// The row of a queue, or of a cancellation.
+    JobQueue,
+    JobChild,
+    QueuedJob,
+    QueuedJobLabel,
 }
 
 /// The slot of a grain.
@@ -154,6 +173,23 @@ pub fn all_jobs() -> Range<Bytes> {
 #[must_use]
 pub fn step(grain: &ClusterIdentity, job: &[u8], index: u32) -> Bytes {
     jobs(grain, &[b"S", job, &index.to_be_bytes()])
+}
+
+/// The calls of a grain's queued jobs.
+#[must_use]
+pub fn queued_jobs(grain: &ClusterIdentity) -> Range<Bytes> {
+    prefixed(jobs(grain, &[job_rows::QUEUED]))
+}
+
+/// The number of a queued job, from the key of its call.
+pub(crate) fn queued_number(key: &[u8]) -> u64 {
+    key.last_chunk().copied().map_or(0, u64::from_be_bytes)
+}
+
+/// The key by which a queued job is found from its label.
+#[must_use]
+pub fn queued_label(grain: &ClusterIdentity, label: &[u8], job: &[u8]) -> Bytes {
+    jobs(grain, &[job_rows::LABEL, label, job])
 }
 
 /// The `D` key that lists an `S` key at a time.
@@ -202,7 +238,11 @@ pub fn classify(key: &[u8]) -> Option<(ClusterIdentity, RowKind<'_>)> {
         (b'J', Some(b'C')) => RowKind::Job,
         (b'J', Some(b'F')) => RowKind::JobFailures,
         (b'J', Some(b'P')) => RowKind::JobProgress,
+        (b'J', Some(b'Q')) => RowKind::JobQueue,
+        (b'J', Some(b'R')) => RowKind::JobChild,
         (b'J', Some(b'S')) => RowKind::JobStep,
+        (b'J', Some(b'T')) => RowKind::QueuedJob,
+        (b'J', Some(b'U')) => RowKind::QueuedJobLabel,
         _ => return None,
     };
     Some((grain, kind))

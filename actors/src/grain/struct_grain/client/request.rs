@@ -80,7 +80,8 @@ impl<T, E> Request<T, E> {
         Self { untyped, types: PhantomData }
     }
 
-    pub(crate) fn without_refusal(self) -> Request<T> {
+    /// Forgets the types of the result and of the refusal.
+    pub(crate) fn without_reply(self) -> Request<()> {
         Request::new(self.untyped)
     }
 

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::BoxFuture;
+use gristmill_core::transaction::job::is_for_jobs;
 use gristmill_core::transaction::{Snapshot, StoredCall};
 use gristmill_storage::StorageError;
 
-use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply, Reserved};
+use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply};
 use crate::grain::settings::KindSettings;
-use crate::grain::struct_grain::job::supervisor::JobHost;
+use crate::grain::struct_grain::job::host::JobHost;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::codec::AnyState;
 use crate::grain::struct_grain::shared::context::abandoned;
@@ -102,7 +103,7 @@ impl Changes {
         let Activation { definition, context, driver, view, .. } = &*self.activation;
         let (method, view) = match (definition.find(call.envelope()), view.get().map(Box::as_ref), &self.jobs) {
             (Some(method), Some(view), _) => (method, view),
-            (None, Some(view), Some(jobs)) if call.name() == Reserved::Job.name() => {
+            (None, Some(view), Some(jobs)) if is_for_jobs(call.name()) => {
                 return jobs.handle(&call, view).map(Dispatch::Done);
             }
             (_, None, _) if definition.has_hooks() => return self.receive_while_postponed(&call).map(Dispatch::Done),

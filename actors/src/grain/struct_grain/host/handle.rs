@@ -18,7 +18,7 @@ use crate::call::{ActivationHandle, ActivationStatus, Envelope, GrainError, Keye
 use crate::grain::GrainContext;
 use crate::grain::cell::{AnyGrain, Cell};
 use crate::grain::settings::KindSettings;
-use crate::grain::struct_grain::job::supervisor::JobHost;
+use crate::grain::struct_grain::job::host::JobHost;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::definition::{Method, Shape};
 use crate::grain::struct_grain::shared::erased::{AnyServices, Definition};

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
+use gristmill_core::transaction::Snapshot;
 use gristmill_core::transaction::job::{
     MAX_DEADLINE, MAX_JOURNAL_BYTES, MAX_STEPS, Replay, Request as JobRequest, Step, StepKind,
 };
@@ -19,6 +21,7 @@ use crate::grain::durable::turn::Scope;
 use crate::grain::struct_grain::shared::codec::AnyState;
 use crate::grain::struct_grain::shared::losses;
 use crate::grain::struct_grain::shared::run::{Busy, Named, Run, UnrecordedStep, Update, Wait, ending};
+use crate::grain::struct_grain::shared::scheduler::StepPermit;
 use crate::grain::struct_grain::shared::state::Current;
 use crate::node::Permit;
 use crate::runtime::clock::{milliseconds, wall_clock};
@@ -27,6 +30,9 @@ use crate::telemetry::statistics::{Registration, RunningWork};
 
 /// How often a step checks whether the deletion or cancellation that delays it has ended.
 const REMOVAL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The detail of a step's error that has the milliseconds until its retry.
+pub(super) const RETRY_AFTER: &str = "gristmill:retry_after";
 
 /// What the steps of one attempt share.
 pub(super) struct Attempt<'a> {
@@ -38,32 +44,55 @@ pub(super) struct Attempt<'a> {
 /// What a step holds while its work runs.
 pub(super) struct RunningStep<'a> {
     registration: Option<Registration>,
-    permit: Option<Arc<Permit>>,
-    busy: Busy<'a>,
+    permits: Permits<'a>,
     id: u64,
 }
 
-impl Attempt<'_> {
+/// What lets the work of a step run.
+pub(super) struct Permits<'a> {
+    pub(super) of_member: Option<Arc<Permit>>,
+    pub(super) of_grain: Option<StepPermit<'a>>,
+    pub(super) busy: Busy<'a>,
+}
+
+impl<'r> Attempt<'r> {
     /// Waits until the work of a step may run.
     pub(super) async fn begin_work(&self, step: &Step, result_size: usize) -> RunningStep<'_> {
         if let Some(unrecorded) = &mut self.run.lock().dry_run {
             unrecorded.push(UnrecordedStep { step: step.clone(), has_result: result_size > 0 });
         }
-        let permit = self.await_permit().await;
-        let busy = self.begin().await;
+        let permits = self.await_permits(step).await;
         let id = step.id(&self.run.id);
         self.run.lock().unfinished.insert(id);
 
         let context = &self.scope.context;
         let registration = context.register_running(self.method, RunningWork::Step(&step.name), Instant::now());
         observer::step_began(context.identity(), self.method, &step.name);
-        RunningStep { registration, permit, busy, id }
+        RunningStep { registration, permits, id }
+    }
+
+    async fn await_permits(&self, step: &Step) -> Permits<'r> {
+        loop {
+            // These are boxed, so that the future of a step stays small.
+            let is_call = || self.run.lock().journal.is_open_call(step);
+            match self.run.slot.get() {
+                Some(slot) if is_call() => return Box::pin(self.begin_pausable_call(slot)).await,
+                Some(slot) => return Box::pin(self.begin_limited_step(slot)).await,
+                None => {}
+            }
+            let of_member = self.await_permit().await;
+            let busy = self.begin().await;
+            // An operator may have paused the grain meanwhile.
+            if self.run.slot.get().is_none() {
+                return Permits { of_member, of_grain: None, busy };
+            }
+        }
     }
 
     /// Ends the work of a step, which counts as running until its result is recorded.
     pub(super) fn end_work<'a>(&self, running: RunningStep<'a>, name: &str, error: Option<&GrainError>) -> Busy<'a> {
-        let RunningStep { registration, permit, busy, id } = running;
-        drop(permit);
+        let RunningStep { registration, permits: Permits { of_member, of_grain, busy }, id } = running;
+        drop((of_member, of_grain));
         observer::step_ended(self.scope.context.identity(), self.method, name, error);
         drop(registration);
         if error.is_none() {
@@ -227,7 +256,7 @@ impl Attempt<'_> {
         );
     }
 
-    async fn decode<T: Value>(&self, name: &str, json: &[u8]) -> T {
+    pub(super) async fn decode<T: Value>(&self, name: &str, json: &[u8]) -> T {
         let error = match json::decode(json) {
             Ok(value) => return value,
             Err(error) => json::describe(&error),
@@ -243,7 +272,7 @@ impl Attempt<'_> {
     }
 
     /// Counts a step as running. It does not return if the attempt has halted.
-    async fn enter(&self) -> Busy<'_> {
+    pub(super) async fn enter(&self) -> Busy<'r> {
         if !self.run.lock().journal.has_room() {
             return self.halt(None, Some(ending(&journal_is_full()))).await;
         }
@@ -254,7 +283,7 @@ impl Attempt<'_> {
     }
 
     /// Waits until the kind's limit, if it has one, lets this job run a step.
-    async fn await_permit(&self) -> Option<Arc<Permit>> {
+    pub(super) async fn await_permit(&self) -> Option<Arc<Permit>> {
         let limit = self.run.settings.max_concurrent_jobs?;
         let busy = self.enter().await;
         let context = &self.scope.context;
@@ -268,17 +297,26 @@ impl Attempt<'_> {
         }
     }
 
-    /// Waits until the work of a step may begin: a stored snapshot shows that this runner has claimed the job. The
-    /// reply to the last request is not enough, because its commit may also have cancelled the job.
-    async fn begin(&self) -> Busy<'_> {
+    /// Waits until the work of a step may begin: see [`await_claim`](Self::await_claim).
+    pub(super) fn begin(&self) -> impl Future<Output = Busy<'r>> {
+        self.await_claim().map(|(busy, _)| busy)
+    }
+
+    /// Waits for a stored snapshot which shows that this runner has claimed the job. The reply to the last request is
+    /// not enough, because its commit may also have cancelled the job.
+    pub(super) async fn await_claim(&self) -> (Busy<'r>, Snapshot) {
         let busy = self.enter().await;
         let run = self.run;
         loop {
             let snapshot = self.scope.driver.readable_snapshot().await.filter(|_| !run.is_halted());
-            let jobs = Current::of(snapshot.as_ref()).ok().and_then(|current| current.jobs.as_deref());
+            let Some(snapshot) = snapshot else { return self.halt(Some(busy), None).await };
+            let jobs = Current::of(Some(&snapshot)).ok().and_then(|current| current.jobs.as_deref());
             match jobs.filter(|jobs| jobs.get(&run.id).is_some()) {
                 Some(_) if self.may_be_removed() => Box::pin(sleep(REMOVAL_INTERVAL)).await,
-                Some(jobs) if jobs.is_claimed(&run.id, run.me) => return busy,
+                Some(jobs) if jobs.is_claimed(&run.id, run.me) => {
+                    run.lock().has_stored_claim = true;
+                    return (busy, snapshot);
+                }
                 Some(_) if run.request(JobRequest::Claim(()), None).await.is_some() => {}
                 _ => return self.halt(Some(busy), None).await,
             }
@@ -311,13 +349,17 @@ impl Attempt<'_> {
         }
     }
 
-    pub(super) async fn fail<T>(&self, busy: Option<Busy<'_>>, step: &str, error: GrainError) -> T {
+    pub(super) async fn fail<T>(&self, busy: Option<Busy<'_>>, step: &str, mut error: GrainError) -> T {
+        if let Some(delay) = error.details.remove(RETRY_AFTER) {
+            let retry_after = &mut self.run.lock().retry_after;
+            *retry_after = delay.parse().ok().max(*retry_after);
+        }
         let error = GrainError { message: format!("step `{step}`: {}", error.message), ..error };
         self.halt(busy, Some(ending(&error))).await
     }
 
     /// Never returns. The runner drops the function once its other steps have finished.
-    async fn halt<T>(&self, busy: Option<Busy<'_>>, failure: Option<JobRequest>) -> T {
+    pub(super) async fn halt<T>(&self, busy: Option<Busy<'_>>, failure: Option<JobRequest>) -> T {
         self.run.halt(failure);
         drop(busy);
         pending().await

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::calls::{CallOutcomes, REVOCATION_TIMEOUT, await_answers};
 use super::divergence::DivergingJob;
 use super::dry_run::{DryRun, Unfinished, dry_run};
-use super::supervisor::JobHost;
+use super::host::JobHost;
 use crate::grain::struct_grain::shared::run::UnrecordedStep;
 use crate::grain::struct_grain::shared::state::Current;
 use crate::persistence::{DeletingTurn, JobHooks, OpenTurn};
@@ -101,7 +101,7 @@ impl Candidate<'_> {
             }
         }
         driver.pipeline.turn(|open| match status {
-            Status::Complete => Jobs::end_in_deletion(driver.grain(), self.id, &mut open.transaction),
+            Status::Complete => self.jobs.end_in_deletion(driver.grain(), self.id, &mut open.transaction, wall_clock()),
             Status::Unfinished(calls) => {
                 for call in calls {
                     call.revoke_in(&mut open.transaction, wall_clock());

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use gristmill_core::transaction::job::{Divergence, JobId, Jobs, Message};
+use gristmill_core::transaction::job::{Divergence, JobId, Jobs, Message, job_name};
 use gristmill_messages::logging;
 
-use super::supervisor::JobHost;
+use super::host::JobHost;
 use crate::call::{ErrorCode, GrainError};
 use crate::grain::GrainContext;
 use crate::runtime::sync::lock;
@@ -37,7 +37,7 @@ impl DivergingJob {
 
     fn new(id: &JobId, divergence: Divergence, jobs: &Jobs) -> Option<Self> {
         let (call, _) = jobs.get(id)?;
-        Some(Self { id: id.clone(), method: call.method.clone(), divergence })
+        Some(Self { id: id.clone(), method: job_name(&call.method).into(), divergence })
     }
 
     /// Checks the jobs that the turn leaves. An error undoes the turn.

@@ -8,13 +8,13 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use gristmill_core::transaction::job::{Journal, OpenCall, Position, Step};
+use gristmill_core::transaction::job::{Journal, OpenCall, Position, Step, job_name};
 use gristmill_core::transaction::{Rows, StoredCall};
 use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
 
+use super::host::JobHost;
 use super::runner::{call_context, function};
-use super::supervisor::JobHost;
 use crate::call::Envelope;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::definition::Shape;
@@ -69,7 +69,7 @@ async fn replay(host: &JobHost, call: &StoredCall, steps: Rows, patches: NewPatc
 
     let replay =
         pin!(AssertUnwindSafe(async { timeout(TIMEOUT, returns(activation, call, &run)).await }).catch_unwind());
-    if let Ok(Ok(true)) = call_context(&activation.context, call, *me).scope(&call.method, replay).await {
+    if let Ok(Ok(true)) = call_context(&activation.context, call, *me).scope(job_name(&call.method), replay).await {
         return DryRun::Returned;
     }
     let mut state = run.lock();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::departure::Activity;
-use gristmill_core::transaction::job::Message;
+use gristmill_core::transaction::job::{Jobs, Message};
 use tokio::time::sleep;
 
 use super::runner::send;
@@ -21,10 +21,17 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const MIN_POSTPONEMENT: Duration = Duration::from_secs(24);
 
 impl Run {
-    /// Like [`waits_until`](Self::waits_until), but also for a job that expects a long wait for its permit.
-    pub(super) fn could_wait_until(&self, revision: u64) -> Option<u64> {
-        self.waits_until(revision).or_else(|| {
-            let end = self.waits_in_queue_until(revision)?;
+    /// Until when the attempt does nothing, unless these jobs or this revision of the state change.
+    pub(super) fn idle_until(&self, jobs: &Jobs, revision: u64) -> Option<u64> {
+        let for_limit =
+            || Some(self.waits_in_queue_until(revision)?.min(self.slot.get()?.waits_until(jobs, revision)?));
+        self.waits_until(revision).or_else(for_limit).filter(|_| !self.has_unseen_answer(jobs))
+    }
+
+    /// The same, but also for a job that expects a long wait for the permit of its member.
+    pub(super) fn could_wait_until(&self, jobs: &Jobs, revision: u64) -> Option<u64> {
+        self.idle_until(jobs, revision).or_else(|| {
+            let end = self.waits_in_queue_until(revision).filter(|_| !self.has_unseen_answer(jobs))?;
             let permit = self.lock().permit.upgrade()?;
             let wait = permit.expected_wait().filter(|wait| *wait > MIN_POSTPONEMENT)?;
             Some(end.min(wall_clock() + milliseconds(wait)))
@@ -69,13 +76,15 @@ impl Run {
     /// Returns when the next permit is released.
     async fn watch_permit(&self) {
         self.permit_requested.notified().await;
-        while self.lock().permit.strong_count() > 0 {
+        let has_member_permit = || self.lock().permit.strong_count() > 0;
+        while has_member_permit() || self.slot.get().is_some_and(|slot| slot.is_in_use()) {
             sleep(CHECK_INTERVAL).await;
             if self.is_waiting() && !self.polls_a_step().await {
                 let permit = take(&mut self.lock().permit);
                 if let Some(permit) = permit.upgrade() {
                     permit.revoke();
                 }
+                self.slot.get().inspect(|slot| slot.revoke());
             }
         }
     }

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use gristmill_core::placement::memory::Reclaim;
-use gristmill_core::transaction::job::Message;
+use gristmill_core::transaction::job::{Message, WAKE_INTERVAL};
+use gristmill_core::wall_time;
 
+use super::host::{EarlyWakeUp, JobHost};
 use super::runner::{own_grain, send};
-use super::supervisor::{EarlyWakeUp, JobHost};
 use crate::grain::struct_grain::shared::state::Current;
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
@@ -40,7 +41,10 @@ impl JobHost {
         let Ok(Current { jobs: Some(jobs), revision, .. }) = Current::of(snapshot.as_ref()) else { return false };
         let runners = lock(&self.runners);
         let runs = lock(&self.runs);
-        runners.are_all_waiting(jobs, |job| runs.get(job)?.could_wait_until(*revision), wall_clock())
+        let now = wall_clock();
+        let is_backlog_idle = |until| until > wall_time::after(now, WAKE_INTERVAL);
+        (!jobs.backlog().is_pending() || self.backlog_until(jobs, *revision).is_some_and(is_backlog_idle))
+            && runners.are_all_waiting(jobs, |job| runs.get(job)?.could_wait_until(jobs, *revision), now)
     }
 
     async fn wake_up_early(self: Arc<Self>) {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, select};
 use gristmill_core::transaction::StoredCall;
-use gristmill_core::transaction::job::{self, CallingJob, Journal, Message, Request, Runner, Suspicion};
+use gristmill_core::transaction::job::{self, CallingJob, Journal, Message, Request, Runner, Suspicion, job_name};
 use gristmill_storage::Order;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, sleep};
@@ -23,10 +23,12 @@ use super::recovery;
 use super::requests::Requests;
 use crate::call::call_error::{CallError, Never};
 use crate::call::metadata::Values;
+use crate::call::other_codes::RESOURCE_EXHAUSTED;
 use crate::call::outcome::Outcome;
-use crate::call::request_error::RequestError;
+use crate::call::request_error::{BLOB_ADVICE, RequestError};
 use crate::call::trace::{CallSpan, Relation, Side, w3c};
-use crate::call::{Call, Envelope, ErrorCode, GrainError, Origin, Reserved, Running};
+use crate::call::{Call, Envelope, ErrorCode, GrainError, Origin, Reply, Reserved, Running};
+use crate::grain::durable::outgoing::MAX_CALL_BYTES;
 use crate::grain::durable::turn::Scope;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::definition::{Method, Shape};
@@ -66,27 +68,28 @@ pub(super) async fn attempt(
     let permits = &activation.context.cluster.original_node().permits;
     let kind = &activation.context.identity.kind;
     let _replay = run.settings.max_concurrent_jobs.and_then(|_| permits.begin_replay(kind, &run.id));
+    let name = job_name(&call.method);
     let running = call_context(&activation.context, &call, run.me);
     let function = pin!(async {
-        observer::job_began(&activation.context.identity, &call.method);
+        observer::job_began(&activation.context.identity, name);
         let end = run_function(&activation, &call, &run).await;
         let end = match run.divergence() {
             Some(divergence) => end.map(|end| divergence.ending(end)),
             None => end,
         };
-        observer::job_ended(&activation.context.identity, &call.method, end.as_ref());
+        observer::job_ended(&activation.context.identity, name, end.as_ref());
         let Some(end) = end else { return };
         let ending = EndingAttempt { activation: &activation, call: &call, run: &run };
         if Box::pin(ending.prepare(&end)).await.is_break() {
             return;
         }
-        record_end(&activation.context, &call.method, &end);
+        record_end(&activation.context, name, &end);
         run.request(end, None).await;
     });
     let function = pin!(recovery::guard(&activation, &run, suspicion, function));
     let requests = pin!(send_requests(&activation, &run, queue));
     // Only a destructor of the user can panic here.
-    if running.scope(&call.method, pin!(AssertUnwindSafe(select(function, requests)).catch_unwind())).await.is_err() {
+    if running.scope(name, pin!(AssertUnwindSafe(select(function, requests)).catch_unwind())).await.is_err() {
         sleep(RETRY_DELAY).await;
     }
 }
@@ -100,7 +103,7 @@ pub(super) fn call_context(
     let trace = w3c::join(&*call.traceparent, call.trace.as_ref().map_or("", |trace| &trace.tracestate));
     let is_link = call.trace.as_ref().is_some_and(|trace| trace.is_link);
     let relation = if is_link { Relation::LinkedTo(&trace) } else { Relation::ChildOf(&trace) };
-    let span = cluster.span(Side::Consumer, identity, &call.method, relation);
+    let span = cluster.span(Side::Consumer, identity, job_name(&call.method), relation);
 
     let parent = if is_link { "" } else { &*trace };
     let origin = Origin { metadata: Values::stored(call.metadata.clone()), ..Origin::traced(parent) };
@@ -137,19 +140,19 @@ async fn run_function(activation: &Activation, call: &StoredCall, run: &Arc<Run>
     let envelope = Envelope::new(call.method.as_str().into(), call.message.clone().into());
     let Some(method) = definition.find(&envelope).filter(|method| method.shape == Shape::Job) else {
         let member = context.cluster.address().as_str();
-        return Some(ending(&GrainError::unknown_call(context.identity(), member, &call.method)));
+        return Some(ending(&GrainError::unknown_call(context.identity(), member, job_name(&call.method))));
     };
 
     run.lock().between_steps = context.register_running(method.name, RunningWork::Step(BETWEEN_STEPS), Instant::now());
     let mut function = pin!(AssertUnwindSafe(function(activation, method, &envelope, call, run)?).catch_unwind());
     let mut stalled = pin!(async {
-        if run.settings.max_concurrent_jobs.is_some() {
+        if run.settings.max_concurrent_jobs.is_some() || run.slot.get().is_some() {
             Box::pin(run.revoke_unused_permits()).await;
         }
         run.stalled().await;
     });
     poll_fn(|cx| match run.poll_function(function.as_mut(), cx) {
-        Poll::Ready(Ok(Ok(_))) => Poll::Ready(Some(Request::Returned(()))),
+        Poll::Ready(Ok(Ok(reply))) => Poll::Ready(Some(returned(call, run, &reply))),
         Poll::Ready(Ok(Err(error))) => Poll::Ready(Some(ending(&error))),
         Poll::Ready(Err(panic)) => {
             let problem = format!("the job panicked: {}", panic_message(&*panic));
@@ -160,6 +163,19 @@ async fn run_function(activation: &Activation, call: &StoredCall, run: &Arc<Run>
         Poll::Pending => Poll::Pending,
     })
     .await
+}
+
+/// The request that ends a job whose function has returned.
+fn returned(call: &StoredCall, run: &Run, reply: &Reply) -> Request {
+    if !call.is_child() {
+        return Request::Returned(());
+    }
+    let size = reply.data.len();
+    if size > MAX_CALL_BYTES {
+        return Request::Rejected(format!("its result has {size} bytes; the limit is {MAX_CALL_BYTES}{BLOB_ADVICE}"));
+    }
+    run.lock().result = Some(reply.data());
+    Request::Returned(())
 }
 
 /// Creates the future of a job's function. `None` if the name of the grain is not valid.
@@ -217,7 +233,7 @@ async fn load_journal(activation: &Activation, call: &StoredCall, run: &Run) -> 
 async fn send_requests(activation: &Activation, run: &Run, queue: UnboundedReceiver<QueuedRequest>) {
     let grain = own_grain(&activation.context);
     let mut requests = Requests::new(run, queue);
-    while let Some(QueuedRequest { mut request, update, done }) = requests.next().await {
+    while let Some(QueuedRequest { mut request, update, child, done }) = requests.next().await {
         // Only now has the function polled all branches of the step's `select!` or `join!`.
         if let Request::Record(step) | Request::Update(step) = &mut request {
             run.lock().journal.annotate(step);
@@ -233,6 +249,8 @@ async fn send_requests(activation: &Activation, run: &Run, queue: UnboundedRecei
         let is_last = has_failed || matches!(request, Request::Rejected(_));
         let refusals = run.lock().refusals.take_if(|_| is_last);
         let has_open_calls = run.lock().has_open_calls;
+        let retry_after = run.lock().retry_after.filter(|_| has_failed);
+        let result = run.lock().result.take_if(|_| request == Request::Returned(()));
         let message = Arc::new(Message {
             runner: run.me,
             job: run.id.clone(),
@@ -243,6 +261,9 @@ async fn send_requests(activation: &Activation, run: &Run, queue: UnboundedRecei
             refusals,
             has_open_calls,
             deadline_index: 0,
+            retry_after,
+            child,
+            result,
         });
 
         run.lock().in_flight = Some(Arc::clone(&message));
@@ -261,7 +282,7 @@ async fn send_requests(activation: &Activation, run: &Run, queue: UnboundedRecei
             }
             RequestOutcome::Overtaken => {
                 if let Some(request) = Arc::unwrap_or_clone(message).request {
-                    requests.postpone(QueuedRequest { request, update: None, done });
+                    requests.postpone(QueuedRequest { request, update: None, child: None, done });
                     continue;
                 }
             }
@@ -290,7 +311,7 @@ enum RequestOutcome {
 
 async fn send_with_retries(context: &GrainContext, grain: &GrainRef, run: &Run, message: &Message) -> RequestOutcome {
     let is_update = matches!(message.request, Some(Request::Update(_)));
-    let has_run = || is_update && lock(&run.update).is_none();
+    let has_run = || is_update && message.child.is_none() && lock(&run.update).is_none();
     loop {
         let error = match send(grain, message).await {
             Ok(reply) if reply.is_overtaken => return RequestOutcome::Overtaken,
@@ -302,6 +323,12 @@ async fn send_with_retries(context: &GrainContext, grain: &GrainRef, run: &Run, 
             Err(RequestError::NotRunning) => return RequestOutcome::NodeStopped,
             // The grain's new member repeats the step, and needs no frame to record it.
             Err(RequestError::TooLarge { .. }) => return RequestOutcome::Halt(None),
+            // Retrying it here would keep the job's other steps from being recorded.
+            Err(RequestError::Rejected(error))
+                if message.child.is_some() && error.code.as_str() == RESOURCE_EXHAUSTED =>
+            {
+                return RequestOutcome::Halt(Some(Request::Failed(error.to_string())));
+            }
             Err(error) => CallError::<Never>::Failed(error),
         };
         // Without its closure, an update that was undone cannot be repeated in this attempt.

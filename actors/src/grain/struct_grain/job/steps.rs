@@ -9,19 +9,20 @@ use gristmill_core::transaction::job::{CallingJob, Step, StepKind};
 use gristmill_messages::ClusterIdentity;
 use tokio::time::timeout;
 
-use super::attempt::{Attempt, encode, invalid};
+use super::attempt::{Attempt, RETRY_AFTER, encode, invalid};
 use crate::call::call_error::{CallError, Refusal};
 use crate::call::json::Value;
 use crate::call::metadata::{MetadataKey, MetadataValue};
 use crate::call::request_error::RequestError;
 use crate::call::{GrainError, other_codes};
-use crate::grain::durable::turn::Turn;
+use crate::grain::durable::turn::{MAX_DUE, Turn};
 use crate::grain::struct_grain::client::request::{AsCluster, Request};
 use crate::grain::struct_grain::shared::codec::AnyState;
 use crate::grain::struct_grain::shared::definition::{GrainState, Job, View};
 use crate::grain::struct_grain::shared::run::{Run, Updated};
 use crate::node::context::ClusterContext;
 use crate::request::GrainClient as _;
+use crate::runtime::clock::milliseconds;
 use crate::runtime::erased::downcast;
 
 /// The argument of a [step](Job::step)'s work.
@@ -49,6 +50,16 @@ impl StepContext {
 }
 
 impl StepError {
+    /// Retries the job after this delay instead of its backoff, as for the HTTP header `Retry-After`. It is listed as
+    /// failing meanwhile, and holds no permit.
+    ///
+    /// The delay is at least 100 ms. If concurrent steps ask for several, the longest applies.
+    #[doc(alias("backoff", "Retry-After"))]
+    #[must_use]
+    pub fn retry_after(self, delay: Duration) -> Self {
+        Self(self.0.with(RETRY_AFTER, milliseconds(delay.min(MAX_DUE)).to_string()))
+    }
+
     fn into_inner(self) -> GrainError {
         self.0
     }

@@ -4,8 +4,8 @@
 //! meanwhile sends heartbeats to the grain, wherever that is.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -13,18 +13,17 @@ use futures_util::stream::FuturesUnordered;
 use gristmill_core::departure::Activity;
 use gristmill_core::transaction::Snapshot;
 use gristmill_core::transaction::job::{
-    HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Heartbeat, JobId, Jobs, Message, Planner, Request, Runner, Runners,
-    Suspicion,
+    HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Heartbeat, JobId, Jobs, Message, Planner, Request, Runner, Suspicion,
 };
 use gristmill_messages::logging;
 use prost::Message as _;
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::host::JobHost;
 use super::permit::recall_jobs;
 use super::recovery::is_wake_up_suspect;
 use super::runner::{attempt, own_grain, send};
-use crate::grain::settings::KindSettings;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::run::Run;
 use crate::grain::struct_grain::shared::state::Current;
@@ -37,37 +36,6 @@ use crate::runtime::sync::lock;
 /// How long running steps continue while their grain cannot be reached. This outlasts a failover of the database.
 const MAX_UNREACHABLE: Duration = Duration::from_secs(10 * 60);
 
-/// What the turns of an activation share with its supervisor.
-///
-/// Lock order: `runners`, `runs`, the driver's pipeline, and then the state of a [`Run`].
-pub(crate) struct JobHost {
-    pub(super) activation: Arc<Activation>,
-    pub(super) me: Runner,
-    pub(super) settings: Arc<KindSettings>,
-    pub(super) runners: Mutex<Runners>,
-    /// The attempts that are running.
-    pub(super) runs: Mutex<BTreeMap<JobId, Arc<Run>>>,
-    /// The jobs and ids of the waits that an operator has ended, for attempts that load their steps before that commit.
-    pub(super) ended_waits: Mutex<Vec<(JobId, u64)>>,
-    /// The job that awaits the deletion of the grain.
-    pub(super) deleting_job: Mutex<Option<JobId>>,
-    /// The jobs that the last turn has left. `None` once the supervisor has ended, since this host may outlive it.
-    latest: Mutex<Option<Jobs>>,
-    is_supervised: AtomicBool,
-    /// False if the activation has begun on a stopping member, whose wake-ups are never late.
-    has_served: bool,
-    pub(super) early_wake_up: Mutex<EarlyWakeUp>,
-}
-
-/// The state of a wake-up for the memory budget.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum EarlyWakeUp {
-    Possible,
-    InFlight,
-    /// The grain is left to its scheduled wake-ups, so that the budget turns to others.
-    Failed,
-}
-
 struct Supervisor {
     host: Arc<JobHost>,
     planner: Planner,
@@ -77,32 +45,16 @@ struct Supervisor {
 }
 
 impl JobHost {
-    pub(crate) fn new(activation: Arc<Activation>, settings: Arc<KindSettings>) -> Arc<Self> {
-        let me = Runner::new(activation.context.cluster.original_node().me.id, activation.context.activation.get());
-        let runners = Mutex::new(Runners::new(me, wall_clock()));
-        let has_served = !activation.context.cluster.original_node().departure.has_stopped_serving();
-        Arc::new(Self {
-            activation,
-            me,
-            settings,
-            runners,
-            runs: Mutex::default(),
-            ended_waits: Mutex::default(),
-            deleting_job: Mutex::default(),
-            latest: Mutex::new(Some(Jobs::default())),
-            is_supervised: AtomicBool::new(false),
-            has_served,
-            early_wake_up: Mutex::new(EarlyWakeUp::Possible),
-        })
-    }
-
     /// Called with the jobs that were loaded, or that a turn is about to leave. The first job starts the supervisor.
     pub(crate) fn changed(self: &Arc<Self>, jobs: &Jobs) {
         self.activation.driver.backend.record_job_memory(jobs.estimated_memory());
         if let Some(latest) = &mut *lock(&self.latest) {
             latest.clone_from(jobs);
         }
-        if jobs.is_empty() || self.is_supervised.swap(true, Ordering::SeqCst) {
+        if jobs.needs_scheduler() && !self.scheduler.initialized() {
+            self.start_scheduler(jobs);
+        }
+        if jobs.is_empty() && !jobs.needs_scheduler() || self.is_supervised.swap(true, Ordering::SeqCst) {
             return;
         }
 
@@ -120,11 +72,6 @@ impl JobHost {
             *lock(&host.latest) = None;
             drop(counted);
         });
-    }
-
-    /// Whether the node lets jobs begin.
-    pub(super) fn may_run(&self) -> bool {
-        !self.activation.context.cluster.original_node().departure.has_stopped_serving()
     }
 
     /// Keeps a grain that has no other host active while steps finish on its previous member.
@@ -163,7 +110,8 @@ impl JobHost {
         let runners = lock(&self.runners);
         let runs = lock(&self.runs);
         // Any revision will do, because a change of the state makes the jobs busy.
-        jobs.is_busy() || !runners.are_all_waiting(&jobs, |job| runs.get(job)?.waits_until(0), wall_clock())
+        let waits_until = |job: &JobId| runs.get(job)?.waits_until(0);
+        jobs.is_busy() || jobs.backlog().is_pending() || !runners.are_all_waiting(&jobs, waits_until, wall_clock())
     }
 
     /// The records that an abort of the attempts would cancel, as far as they fit into a heartbeat.
@@ -213,6 +161,7 @@ impl Supervisor {
             () = host.end_of(Activity::Serving) => {}
             () = host.activation.driver.readers.ended() => {}
             () = self.supervise() => {}
+            () = host.schedule() => {}
         }
         self.hand_over(host.moves_with_due_job()).await;
         tokio::select! {
@@ -354,8 +303,14 @@ impl Supervisor {
         let Some((call, position)) = jobs.get(&job) else { return };
         let (run, queue) = Run::new(job.clone(), self.host.me, position, Arc::clone(&self.host.settings));
         run.lock().failures = jobs.failures(&job).cloned();
+        run.lock().has_stored_claim = jobs.is_claimed(&job, self.host.me);
         let run = Arc::new(run);
-        lock(&self.host.runs).insert(job.clone(), Arc::clone(&run));
+        let mut runs = lock(&self.host.runs);
+        if let Some(scheduler) = self.host.scheduler.get() {
+            run.slot.get_or_init(|| Box::new(scheduler.add(&job, call.queue())));
+        }
+        runs.insert(job.clone(), Arc::clone(&run));
+        drop(runs);
         for (_, wait) in lock(&self.host.ended_waits).iter().filter(|(of, _)| *of == job) {
             run.end_wait(*wait);
         }
@@ -380,6 +335,9 @@ impl Supervisor {
             self.handles.remove(&job);
             // The destructor of an update's closure is the user's code, so it runs after the lock is released.
             let run = lock(&self.host.runs).remove(&job);
+            if let Some(slot) = run.as_ref().and_then(|run| run.slot.get()) {
+                slot.remove();
+            }
             drop(run);
             self.planner.attempt_ended(job);
         }

@@ -1,17 +1,21 @@
 //! The turns that start jobs and handle the messages of their runners. [`Jobs`] decides what they store.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gristmill_core::transaction::StoredCall;
-use gristmill_core::transaction::job::{self, Admission, JobId, JobTurn, Jobs, Message, Request, Step};
+use gristmill_core::transaction::job::{
+    self, Admission, ChildMessage, JobId, JobTurn, Jobs, Message, Request, Step, job_name,
+};
 use gristmill_messages::Payload;
 use gristmill_storage::{Sql, StorageError};
 use smol_str::SmolStr;
 
 use super::attempt::journal_is_full;
 use super::divergence::DivergingJob;
-use super::supervisor::JobHost;
-use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply};
+use super::host::JobHost;
+use crate::call::other_codes::RESOURCE_EXHAUSTED;
+use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply, Reserved};
 use crate::grain::struct_grain::shared::codec::AnyState;
 use crate::grain::struct_grain::shared::erased::AnyView;
 use crate::grain::struct_grain::shared::run::{Run, Updated};
@@ -42,10 +46,35 @@ impl JobHost {
         }
     }
 
-    /// Handles the message of a runner, or a wake-up.
+    /// Handles a call that [is for the jobs](job::is_for_jobs) of the grain.
     pub(crate) fn handle(self: &Arc<Self>, call: &Call<'_>, view: &dyn AnyView) -> Result<Reply, GrainError> {
-        let mut message: Message = call.decode_unnamed()?;
+        match Reserved::of(call.name()) {
+            Some(Reserved::Child) => self.receive_from_relative(call.decode_unnamed()?),
+            // Its message is for operators.
+            Some(Reserved::Queue) => self.handle_message(Message::default(), view),
+            _ => self.handle_message(call.decode_unnamed()?, view),
+        }
+    }
 
+    /// Stores the answer of a child, or cancels a child for its parent.
+    fn receive_from_relative(self: &Arc<Self>, message: ChildMessage) -> Result<Reply, GrainError> {
+        let pipeline = &self.activation.driver.pipeline;
+        let snapshot = pipeline.begin_job_turn();
+        let current = Current::of(snapshot.as_ref())?;
+        let parent = lock(&self.runs).get(&message.parent).cloned();
+        if let Some(parent) = parent {
+            let index = message.index;
+            pipeline.turn(|turn| turn.after_verdict(move |_| parent.child_answered(index)));
+        }
+
+        let mut jobs = current.jobs.as_deref().cloned().unwrap_or_default();
+        self.in_turn(|turn| jobs.receive(message, turn))?.map_err(GrainError::internal)?;
+        self.end_turn(current.unchanged(), Some(jobs), None);
+        Reply::empty()
+    }
+
+    /// Handles the message of a runner or an operator, or a wake-up.
+    fn handle_message(self: &Arc<Self>, mut message: Message, view: &dyn AnyView) -> Result<Reply, GrainError> {
         let snapshot = self.activation.driver.pipeline.begin_job_turn();
         let current = Current::of(snapshot.as_ref())?;
 
@@ -65,12 +94,31 @@ impl JobHost {
             Some(Request::Record(step)) if message.runner == self.me && self.is_overtaken(&message.job, step) => {
                 return Ok(encoded(&job::Reply { is_overtaken: true, ..job::Reply::default() }));
             }
+            Some(Request::Update(_)) if message.child.is_some() => {
+                let started = self.in_turn(|turn| jobs.start_child(&mut message, turn))?;
+                started.map_err(|error| GrainError::new(RESOURCE_EXHAUSTED.to_owned().into(), error.to_string()))?;
+            }
             Some(Request::Update(step)) => {
                 self.act_for(&message.job, current)?;
-                let method = jobs.get(&message.job).map_or("", |(call, _)| &call.method);
+                let method = jobs.get(&message.job).map_or("", |(call, _)| job_name(&call.method));
                 updated = Some(self.run_update(&message.job, method, step, current, view)?);
             }
             Some(Request::EndWait(wait)) => self.end_wait(&message.job, wait, &jobs),
+            Some(Request::Round(())) => {
+                let round = lock(&self.round).take_if(|_| message.runner == self.me);
+                let Some(mut round) = round else { return Ok(reply(lost, None)) };
+                if let Some((scheduler, source)) = self.scheduler.get().zip(current.limit_source()) {
+                    scheduler.with_limits(source, |limits| round.restrict(limits));
+                }
+                self.in_turn(|turn| jobs.store_round(*round, turn))?;
+            }
+            // The pause would create the grain, whose name is probably mistyped.
+            Some(Request::Pause(_)) if !self.activation.driver.pipeline.has_record() => {
+                return Ok(reply(lost, Some(false)));
+            }
+            Some(Request::Pause(pause)) => {
+                self.in_turn(|turn| jobs.pause(pause, turn))?.map_err(GrainError::internal)?
+            }
             Some(_) => {}
         }
         let diverging = DivergingJob::of(&message, &jobs);
@@ -124,20 +172,25 @@ impl JobHost {
 
         let may_stand_by = self.may_stand_by(jobs);
         // Only the memory budget postpones a job that waits for its permit.
-        let deadline_of = if self.is_reclaiming() { Run::could_wait_until } else { Run::waits_until };
+        let deadline_of = if self.is_reclaiming() { Run::could_wait_until } else { Run::idle_until };
         let runners = lock(&self.runners);
         let runs = lock(&self.runs);
-        let waits_until = |job: &_| deadline_of(runs.get(job)?, revision);
+        // These lock the scheduler, which comes before the pipeline.
+        let deadlines = runs.iter().filter_map(|(job, run)| Some((job, deadline_of(run, jobs, revision)?)));
+        let deadlines = BTreeMap::from_iter(deadlines);
+        let backlog_until = self.backlog_until(jobs, revision);
+        let waits_until = |job: &_| deadlines.get(job).copied();
         self.in_turn(|turn| {
             if let Some(call) = &scheduled {
                 jobs.woken(call, turn);
             }
-            runners.wake_up(jobs, waits_until, &|member| cluster.is_alive(member), turn);
+            runners.wake_up(jobs, waits_until, backlog_until, &|member| cluster.is_alive(member), turn);
             if may_stand_by {
                 jobs.stand_by(turn);
             }
         })?;
-        for run in runs.values() {
+        for (job, run) in &*runs {
+            run.lock().has_stored_claim &= jobs.is_claimed(job, self.me);
             run.woken.notify_waiters();
         }
         Ok(())
@@ -228,7 +281,11 @@ impl JobHost {
     }
 
     fn end_turn(self: &Arc<Self>, mut next: Current, changed: Option<Jobs>, save: Option<Save>) {
-        if let Some(jobs) = changed {
+        if let Some(mut jobs) = changed {
+            if let Some(scheduler) = self.scheduler.get() {
+                // Without a turn, nothing is stored.
+                drop(scheduler.read(|scheduler| self.in_turn(|turn| scheduler.store_steps(&mut jobs, turn))));
+            }
             self.changed(&jobs);
             next.jobs = Some(Arc::new(jobs));
         }

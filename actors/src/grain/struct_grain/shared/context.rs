@@ -9,12 +9,14 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::stream::unfold;
 use futures_util::{Stream, StreamExt as _};
+use gristmill_core::transaction::job::QueueId;
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::{Sql, SqlRow};
 use tokio::time::{Instant, sleep_until};
 
 use super::codec::AnyState;
 use super::definition::{GrainState, View};
+use super::limit::{HasQueues, JobCount};
 use super::state::Current;
 use crate::call::call_error::CallError;
 use crate::call::metadata::{MetadataKey, MetadataValue};
@@ -22,6 +24,7 @@ use crate::call::storage_error::changed_nothing;
 use crate::call::{Running, json};
 use crate::grain::durable::turn::{Named, Turn};
 use crate::grain::intercept::IncomingCall;
+use crate::grain::struct_grain::queue_name::QueueName;
 use crate::node::context::ClusterContext;
 use crate::persistence::Driver;
 use crate::request::GrainClient;
@@ -47,6 +50,21 @@ impl<G: GrainState> View<G> {
     #[must_use]
     pub fn now(&self) -> SystemTime {
         self.0.now()
+    }
+
+    /// Like [`Turn::job_count`]. The numbers may be newer than the state, and may not be stored yet.
+    #[must_use]
+    pub fn job_count(&self) -> JobCount {
+        self.0.job_count()
+    }
+
+    /// The same for one queue.
+    #[must_use]
+    pub fn job_count_in<Q>(&self, queue: impl QueueName<Q>) -> JobCount
+    where
+        G: HasQueues<Q>,
+    {
+        self.0.job_count_in(queue)
     }
 
     /// Returns a stream of the grain's state: first the current one, and then each later one once it is committed or
@@ -106,6 +124,22 @@ impl<G> fmt::Debug for View<G> {
 }
 
 impl<G: GrainState> Turn<G> {
+    /// The numbers of this grain's queued and open jobs, without what this turn sends or cancels.
+    #[doc(alias("backlog", "queue length"))]
+    #[must_use]
+    pub fn job_count(&self) -> JobCount {
+        count_jobs(&self.scope.driver, QueueId::GRAIN)
+    }
+
+    /// The same for one [queue](crate::durable::JobCall::queue).
+    #[must_use]
+    pub fn job_count_in<Q>(&self, queue: impl QueueName<Q>) -> JobCount
+    where
+        G: HasQueues<Q>,
+    {
+        count_jobs(&self.scope.driver, QueueId::of(Some(&queue.__text().text)))
+    }
+
     /// Returns a client for this grain, to send it a durable call.
     /// Awaiting one of its changes would deadlock, and fails with a [call cycle](crate::RequestError::CallCycle).
     #[must_use]
@@ -169,4 +203,10 @@ impl<G: GrainState> Named for G {
     fn select<'a>(_: &'a str, parsed: &'a dyn Any) -> &'a G::Name {
         downcast(parsed)
     }
+}
+
+fn count_jobs(driver: &Driver, queue: QueueId) -> JobCount {
+    let snapshot = driver.pipeline.latest_snapshot();
+    let Ok(Current { jobs: Some(jobs), .. }) = Current::of(snapshot.as_ref()) else { return JobCount::default() };
+    JobCount { queued: jobs.backlog().length(queue), open: jobs.open_count(queue) }
 }

@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use super::codec::{AnyCodec, Codec};
+use super::limit::JobLimit;
 use super::run::Run;
 use crate::call::json::{self, Value};
 use crate::call::{Call, Envelope, GrainError, Reply};
@@ -60,6 +61,9 @@ where
 
     #[doc(hidden)]
     const __ON_DEACTIVATE: Option<&'static Method> = None;
+
+    #[doc(hidden)]
+    const __JOB_LIMIT: Option<JobLimitMethod<Self>> = None;
 
     #[doc(hidden)]
     fn __indexes() -> Vec<DeclaredIndex>;
@@ -117,6 +121,9 @@ where
         ready(Err(no_method(method)))
     }
 }
+
+/// Runs the `job_limit` method for a queue, or for the grain. It fails if the name of the queue is not valid.
+pub type JobLimitMethod<G> = fn(&G, Option<&str>, &View<G>, &<G as GrainState>::Services) -> Result<JobLimit, String>;
 
 /// The error for a method id that the generated table does not have.
 #[must_use]

@@ -8,10 +8,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use futures_util::future::BoxFuture;
+use gristmill_core::transaction::job::job_name;
 use gristmill_storage::Reminder;
 
 use super::codec::{AnyCodec, AnyState};
 use super::definition::{DeclaredIndex, Format, GrainState, Job, Method, Shape, View, has_waiting_caller};
+use super::limit::JobLimit;
 use super::run::Run;
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply, json};
 use crate::grain::GrainContext;
@@ -53,8 +55,10 @@ pub(crate) struct Definition {
     pub(crate) stream: Option<RunStream>,
     pub(crate) hook: Option<RunHook>,
     pub(crate) job: Option<fn(JobInvocation<'_>) -> BoxFuture<'_, Answer>>,
+    pub(crate) job_limit: Option<RunLimit>,
 }
 
+type RunLimit = fn(LimitInvocation<'_>) -> Result<JobLimit, String>;
 type RunStream = fn(Invocation<'_>, Outlet) -> BoxFuture<'_, Answer>;
 type RunHook = fn(Invocation<'_>) -> BoxFuture<'_, Result<Changed, GrainError>>;
 
@@ -83,6 +87,14 @@ pub(crate) struct JobInvocation<'a> {
     pub(crate) name: AnyName,
     pub(crate) run: Arc<Run>,
     pub(crate) due: u64,
+    pub(crate) services: &'a AnyServices,
+}
+
+/// The parameters of the `job_limit` method.
+pub(crate) struct LimitInvocation<'a> {
+    pub(crate) state: &'a AnyState,
+    pub(crate) queue: Option<&'a str>,
+    pub(crate) view: &'a (dyn Any + Send + Sync),
     pub(crate) services: &'a AnyServices,
 }
 
@@ -136,6 +148,7 @@ impl Definition {
                 stream: if has.streams { Some(stream::<G>) } else { None },
                 hook: if has_hooks { Some(hook::<G>) } else { None },
                 job: if has.jobs { Some(job::<G>) } else { None },
+                job_limit: if G::__JOB_LIMIT.is_some() { Some(job_limit::<G>) } else { None },
             }
         }
     }
@@ -154,7 +167,13 @@ impl Definition {
         let name = &*envelope.message;
         let is_json = json::is_object(&envelope.data);
         let exact = self.methods.iter().find(|method| method.name == name && method.is_prost != is_json);
-        exact.or_else(|| self.find_without_message(envelope))
+        exact.or_else(|| self.find_without_message(envelope)).or_else(|| self.find_child(name))
+    }
+
+    #[inline(never)]
+    fn find_child(&self, name: &str) -> Option<&'static Method> {
+        let job = Some(job_name(name)).filter(|job| job.len() < name.len())?;
+        self.methods.iter().find(|method| method.name == job && method.shape == Shape::Job)
     }
 
     /// Other prost messages need a method of their own: they have arguments, or their caller would decode the JSON
@@ -245,6 +264,12 @@ fn job<G: GrainState>(invocation: JobInvocation<'_>) -> BoxFuture<'_, Answer> {
     let JobInvocation { method, call, scope, name, run, due, services } = invocation;
     let job = Job { view: View(Turn::new(scope, name)), run, method: method.name, due };
     Box::pin(async move { G::__job(method.id, call, &job, downcast(services)).await })
+}
+
+fn job_limit<G: GrainState>(invocation: LimitInvocation<'_>) -> Result<JobLimit, String> {
+    let LimitInvocation { state, queue, view, services } = invocation;
+    G::__JOB_LIMIT
+        .map_or(Ok(JobLimit::new()), |method| method(downcast(state), queue, downcast(view), downcast(services)))
 }
 
 fn default_state<G: GrainState>() -> Arc<AnyState> {

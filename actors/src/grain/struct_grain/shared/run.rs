@@ -4,19 +4,21 @@ use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::task::{Context, Wake as _, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use gristmill_core::transaction::StoredCall;
 use gristmill_core::transaction::job::{
-    Divergence, Failures, JobId, Journal, Message, Position, Refusals, Request, Runner, Step, StepKind,
+    Divergence, Failures, JobId, Jobs, Journal, Message, Position, Refusals, Request, Runner, Step, StepKind,
 };
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, SetOnce, mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
 use super::codec::AnyState;
+use super::scheduler::Slot;
 use super::waker::FlagWaker;
 use crate::call::GrainError;
 use crate::grain::settings::KindSettings;
@@ -43,6 +45,8 @@ pub(crate) struct Run {
     pub(crate) settings: Arc<KindSettings>,
     pub(crate) first_milestone: SetOnce<Milestone>,
     pub(crate) began: Instant,
+    /// Set if its grain has limits, or was paused.
+    pub(crate) slot: OnceLock<Box<Slot>>,
     /// Wakes the function.
     pub(crate) waker: Arc<FlagWaker>,
     state: Mutex<RunState>,
@@ -70,6 +74,8 @@ pub(crate) struct RunState {
     pub(crate) failures: Option<Arc<Failures>>,
     /// The permit that its concurrent steps share.
     pub(crate) permit: Weak<Permit>,
+    /// A stored snapshot has shown its claim, and no turn has released that since.
+    pub(crate) has_stored_claim: bool,
     /// The ids of the steps whose work has begun and not succeeded.
     pub(crate) unfinished: BTreeSet<u64>,
     /// The last update has returned an error and changed nothing.
@@ -77,6 +83,12 @@ pub(crate) struct RunState {
     /// For the request that ends the attempt.
     pub(crate) refusals: Option<Refusals>,
     pub(crate) has_open_calls: bool,
+    /// The longest delay that a failed step has asked for, in milliseconds.
+    pub(crate) retry_after: Option<u64>,
+    /// The result of the function, if the job is a child.
+    pub(crate) result: Option<Bytes>,
+    /// Wakes the steps that wait for children, by the indexes of the records that have started those.
+    children: BTreeMap<u32, Arc<Notify>>,
     /// The steps that wait for the journal to release them, by name.
     pub(crate) parked: BTreeMap<String, Waker>,
     /// Reports the function as running while it is in no step, update or wait.
@@ -135,6 +147,8 @@ pub(crate) enum Milestone {
 pub(crate) struct QueuedRequest {
     pub(crate) request: Request,
     pub(crate) update: Option<Update>,
+    /// The child that an update starts instead.
+    pub(crate) child: Option<Box<StoredCall>>,
     /// Receives the result of an update, or is dropped if the attempt halts.
     pub(crate) done: oneshot::Sender<Bytes>,
 }
@@ -161,6 +175,13 @@ pub(crate) struct Named<'a> {
 pub(crate) struct Waiting<'a> {
     run: &'a Run,
     wait: Wait,
+}
+
+/// Counts a child whose answer a step waits for.
+pub(crate) struct AwaitedChild<'a> {
+    run: &'a Run,
+    index: u32,
+    answered: Arc<Notify>,
 }
 
 impl Wait {
@@ -201,6 +222,7 @@ impl Run {
             settings,
             first_milestone: SetOnce::new(),
             began: Instant::now(),
+            slot: OnceLock::new(),
             waker: Arc::default(),
             state: Mutex::new(RunState { position, ..RunState::default() }),
             requests,
@@ -275,11 +297,41 @@ impl Run {
 
     /// Like [`request`](Self::request), but the caller need not wait.
     pub(crate) fn enqueue(&self, request: Request, update: Option<Update>) -> oneshot::Receiver<Bytes> {
+        self.send(request, update, None)
+    }
+
+    /// Like [`request`](Self::request), for the record that starts a child.
+    pub(crate) async fn start_child(&self, record: Step, call: StoredCall) -> bool {
+        self.send(Request::Update(record), None, Some(Box::new(call))).await.is_ok()
+    }
+
+    fn send(
+        &self,
+        request: Request,
+        update: Option<Update>,
+        child: Option<Box<StoredCall>>,
+    ) -> oneshot::Receiver<Bytes> {
         let (done, accepted) = oneshot::channel();
         self.lock().requests += 1;
         // If the runner has ended, this drops `done`.
-        drop(self.requests.send(QueuedRequest { request, update, done }));
+        drop(self.requests.send(QueuedRequest { request, update, child, done }));
         accepted
+    }
+
+    pub(crate) fn await_child(&self, index: u32) -> AwaitedChild<'_> {
+        let answered = Arc::new(Notify::new());
+        self.lock().children.insert(index, Arc::clone(&answered));
+        AwaitedChild { run: self, index, answered }
+    }
+
+    /// Wakes the step that waits for this child.
+    pub(crate) fn child_answered(&self, index: u32) {
+        self.lock().children.get(&index).inspect(|answered| answered.notify_one());
+    }
+
+    /// Whether a step has yet to notice the answer of its child.
+    pub(crate) fn has_unseen_answer(&self, jobs: &Jobs) -> bool {
+        self.lock().children.keys().any(|index| !jobs.awaits_child(&self.id, *index))
     }
 
     /// Called by the runner for each request that it has sent or dropped.
@@ -368,7 +420,13 @@ impl Run {
             self.reach(Milestone::Waiting);
         }
 
-        self.is_halted() && (state.busy == 0 || state.is_aborted)
+        let has_ended = self.is_halted() && (state.busy == 0 || state.is_aborted);
+        let is_in_no_step = state.busy == 0;
+        drop(state);
+        if let Some(slot) = self.slot.get().filter(|_| is_in_no_step) {
+            slot.settle();
+        }
+        has_ended
     }
 
     pub(crate) fn take_failure(&self) -> Option<Request> {
@@ -452,6 +510,18 @@ impl Run {
 /// The request that ends an attempt with this error.
 pub(crate) fn ending(error: &GrainError) -> Request {
     if error.is_final() { Request::Rejected(error.to_string()) } else { Request::Failed(error.to_string()) }
+}
+
+impl AwaitedChild<'_> {
+    pub(crate) async fn answered(&self) {
+        self.answered.notified().await;
+    }
+}
+
+impl Drop for AwaitedChild<'_> {
+    fn drop(&mut self) {
+        self.run.lock().children.remove(&self.index);
+    }
 }
 
 impl Drop for Busy<'_> {

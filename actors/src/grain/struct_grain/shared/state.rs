@@ -14,6 +14,7 @@ use gristmill_storage::{Record, RowChange, StorageError};
 use super::codec::{AnyCodec, AnyState, Encoding, Inspect};
 use super::erased::{AnyFormat, Definition};
 use super::losses;
+use super::scheduler::LimitSource;
 use crate::call::GrainError;
 use crate::call::json::aliases::Repaired;
 use crate::call::json::is_same_unordered;
@@ -89,6 +90,11 @@ impl Current {
         driver.next_snapshot(Watched::State, is_known)
     }
 
+    /// `None` if the kind has no jobs.
+    pub(crate) fn limit_source(&self) -> Option<LimitSource<'_>> {
+        Some(LimitSource { state: &*self.state, jobs: self.jobs.as_deref()?, revision: self.revision })
+    }
+
     pub(crate) fn into_snapshot(self) -> Snapshot {
         Snapshot::new(Contained(Some(self)))
     }
@@ -119,7 +125,8 @@ impl Current {
                 Some(rows) => rows,
                 None => driver.storage().first_rows(keys, limit).await.map_err(changed_nothing)?,
             };
-            jobs = Some(Arc::new(Jobs::load(driver.grain(), rows).map_err(GrainError::internal)?));
+            let loaded = Jobs::load(driver.grain(), rows).map_err(GrainError::internal)?;
+            jobs = Some(Arc::new(loaded.with_limits(definition.job_limit.is_some())));
         }
         Ok(Self { definition, driver: Arc::downgrade(driver), state, revision: 0, jobs, stored })
     }

@@ -112,10 +112,10 @@ impl Types {
         }
     }
 
-    /// Prefers a type of the same package.
+    /// Prefers a type of the same package. `admin` has its own `StoredCall`, which no other package uses.
     fn find(&self, package: &str, name: &str) -> Option<&ProstType> {
         let candidates = self.hand_written.iter().filter(|candidate| candidate.definition.ident == name);
-        candidates.max_by_key(|candidate| candidate.package == package)
+        candidates.max_by_key(|candidate| (candidate.package == package, candidate.package != "admin"))
     }
 }
 

@@ -164,7 +164,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "ResultAndFallback",
         rule: "fallback_of_job_has_a_cause",
         file: "actors/src/grain/struct_grain/job/deletion.rs",
-        text: "Jobs::end_in_deletion(driver.grain(), self.id, &mut open.transaction)",
+        text: "self.jobs.end_in_deletion(driver.grain(), self.id, &mut open.transaction, wall_clock())",
         replacement: "if !$ON { $0 }",
     },
     // A job that only waits counts as running.
@@ -172,7 +172,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "BusyWait",
         rule: "waiting_job_lets_its_grain_deactivate",
         file: "actors/src/grain/struct_grain/job/turns.rs",
-        text: "deadline_of(runs.get(job)?, revision)",
+        text: "deadline_of(run, jobs, revision)",
         replacement: "$0.filter(|_| !$ON)",
     },
     // A caller is answered when its method returns.

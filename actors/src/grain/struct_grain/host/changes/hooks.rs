@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use gristmill_core::placement::DeactivationReason;
 use gristmill_core::transaction::Hook;
+use gristmill_core::transaction::job::is_for_jobs;
 use gristmill_messages::Payload;
 use gristmill_storage::{Reminder, StorageError};
 use tokio::sync::oneshot;
@@ -16,7 +17,7 @@ use super::{Change, Changes, activate};
 use crate::call::metadata::Values;
 use crate::call::outcome::Outcome;
 use crate::call::storage_error::read_error;
-use crate::call::{Call, ErrorCode, GrainError, Reply, ReplyTo, Reserved};
+use crate::call::{Call, ErrorCode, GrainError, Reply, ReplyTo};
 use crate::grain::own_call::{OwnCall, result_of};
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::codec::AnyState;
@@ -68,7 +69,7 @@ impl Changes {
     #[cold]
     pub(super) fn receive_while_postponed(&self, call: &Call<'_>) -> Result<Reply, GrainError> {
         let Activation { definition, context, driver, .. } = &*self.activation;
-        if let Some(jobs) = self.jobs.as_ref().filter(|_| call.name() == Reserved::Job.name()) {
+        if let Some(jobs) = self.jobs.as_ref().filter(|_| is_for_jobs(call.name())) {
             return jobs.handle(call, &*definition.view(context, driver)?);
         }
         // The durable call was not known to lead to a method when its turn began.

@@ -1,6 +1,6 @@
 use futures_util::{Stream, StreamExt as _, stream};
 use gristmill::calls::MetadataKey;
-use gristmill::durable::Job;
+use gristmill::durable::{Job, JobLimit};
 use gristmill::{CallError, Turn, View};
 use serde::{Deserialize, Serialize};
 
@@ -43,9 +43,9 @@ impl Signatures {
     pub fn blocking(_job: &Job<Self>) {}
     //^ `blocking` | `async fn`
 
-    pub async fn returning(_job: &Job<Self>) -> u64 {
+    pub async fn returning(_job: &Job<Self>) -> impl Stream<Item = u64> {
         //^ `returning` | `job.update`
-        0
+        stream::empty()
     }
 
     pub async fn with_turn(_job: &Job<Self>, _turn: &Turn<Self>) {}
@@ -63,6 +63,48 @@ pub struct Volatile;
 impl Volatile {
     pub async fn work(_job: &Job<Self>) {}
     //^ `Volatile` stores nothing | remove `memory`
+}
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub struct Limits;
+
+#[gristmill::grain]
+impl Limits {
+    #[call(job_limit)]
+    fn changing(&mut self) -> JobLimit {
+        //^ takes `&self`
+        JobLimit::new()
+    }
+
+    #[call(job_limit)]
+    fn plain_name(&self, _queue: String) -> JobLimit {
+        //^ `queue: Option<Name>`
+        JobLimit::new()
+    }
+
+    #[call(job_limit)]
+    fn number(&self) -> usize {
+        //^ returns a `JobLimit`
+        5
+    }
+
+    #[call(job_limit)]
+    fn first(&self) -> JobLimit {
+        JobLimit::new()
+    }
+
+    #[call(job_limit)]
+    fn second(&self) -> JobLimit {
+        //^ one `job_limit` | `first`
+        JobLimit::new()
+    }
+
+    pub fn start(&mut self, turn: &Turn<Self>) {
+        turn.send(turn.me().work().queue("acme"));
+        //^ not the name of a queue | `#[call(job_limit)]
+    }
+
+    async fn work(_job: &Job<Self>) {}
 }
 
 #[derive(Default, Clone, Serialize, Deserialize)]

@@ -1,0 +1,169 @@
+//! What the scheduler knows about one queue, and about the attempts of its open jobs.
+
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+use core::cmp::Reverse;
+
+use super::limit::{Meter, Micros};
+use super::ranking::{Place, Rank};
+use crate::transaction::job::backlog::QueueId;
+use crate::transaction::job::message::JobId;
+
+/// The period over which the throughput of a queue is counted. Opening a job should take less.
+const THROUGHPUT_PERIOD: Micros = 100_000;
+
+#[derive(Debug)]
+pub(super) struct Queue {
+    pub(super) name: Option<String>,
+    pub(super) meter: Meter,
+    /// The attempts that wait for a grant: first those that have a permit, and then by seniority.
+    waiting: BTreeSet<(Reverse<bool>, u64, JobId)>,
+    pub(super) attempts: usize,
+    /// The number of those that are [ready](Attempt::is_ready).
+    pub(super) ready: usize,
+    /// The total time of its permits, on the scale that all queues share.
+    pub(super) used: Micros,
+    /// The sequence numbers of its last grant, and of its last opening.
+    pub(super) last_grant: u64,
+    pub(super) last_opening: u64,
+    pub(super) place: Place,
+    throughput: Throughput,
+}
+
+/// An attempt of a job, or a job that is being opened.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Attempt {
+    pub(super) queue: QueueId,
+    pub(super) seniority: u64,
+    /// It comes from its queue, and has neither begun a step nor waited for anything else.
+    pub(super) is_new: bool,
+    /// One of its steps has asked to begin.
+    pub(super) has_request: bool,
+    /// One of its steps may begin.
+    pub(super) has_grant: bool,
+    /// The number of its steps that are running, and count.
+    pub(super) steps: u32,
+    /// How often its running steps have stopped counting.
+    pub(super) revocations: u32,
+    /// When it got its permit.
+    pub(super) since: Micros,
+}
+
+/// The new jobs that have got under way in the current period, and in the one before.
+#[derive(Debug, Default)]
+struct Throughput {
+    period: u64,
+    current: usize,
+    previous: usize,
+}
+
+impl Queue {
+    pub(super) fn new(name: Option<&str>) -> Self {
+        Self {
+            name: name.map(String::from),
+            meter: Meter::new(),
+            waiting: BTreeSet::new(),
+            attempts: 0,
+            ready: 0,
+            used: 0,
+            last_grant: 0,
+            last_opening: 0,
+            place: Place::None,
+            throughput: Throughput::default(),
+        }
+    }
+
+    /// The attempt that gets its next grant.
+    pub(super) fn first(&self) -> Option<&JobId> {
+        self.waiting.first().map(|(.., job)| job)
+    }
+
+    /// Counts the change of an attempt.
+    pub(super) fn count(&mut self, job: &JobId, before: Attempt, after: Attempt, now: Micros) {
+        let position = |it: Attempt| it.is_waiting().then(|| (Reverse(it.has_permit()), it.seniority, job.clone()));
+        if let Some(position) = position(before) {
+            self.waiting.remove(&position);
+        }
+        self.waiting.extend(position(after));
+
+        before.count_change(after, &mut self.meter);
+        self.ready = self.ready + usize::from(after.is_ready()) - usize::from(before.is_ready());
+        if before.has_permit() && !after.has_permit() {
+            self.used = self.used.saturating_add(now.saturating_sub(before.since));
+        }
+        if before.is_new && !after.is_new {
+            self.throughput.add(now);
+        }
+    }
+
+    /// About how many of its jobs get under way while others are opened.
+    pub(super) fn recent_jobs(&self, now: Micros) -> usize {
+        self.throughput.recent(now)
+    }
+
+    pub(super) fn next_place(&self, queue: QueueId, now: Micros) -> Place {
+        let Some(&(Reverse(shares_permit), ..)) = self.waiting.first() else { return Place::None };
+        if self.meter.pause().is_some() || !shares_permit && self.meter.is_full() {
+            return Place::None;
+        }
+        if self.meter.next_grant() > now {
+            return Place::Delayed(self.meter.next_grant(), queue);
+        }
+        let priority = Reverse(self.meter.limit().priority);
+        let rank = Rank { priority, permits: self.meter.permits, used: self.used, last_grant: self.last_grant, queue };
+        Place::Ready { rank, shares_permit }
+    }
+}
+
+impl Attempt {
+    pub(super) const fn new(queue: QueueId, seniority: u64) -> Self {
+        Self {
+            queue,
+            seniority,
+            is_new: false,
+            has_request: false,
+            has_grant: false,
+            steps: 0,
+            revocations: 0,
+            since: 0,
+        }
+    }
+
+    /// Its concurrent steps share one permit, so that they cannot deadlock.
+    pub(super) const fn has_permit(self) -> bool {
+        self.has_grant || self.steps > 0
+    }
+
+    pub(super) const fn is_waiting(self) -> bool {
+        self.has_request && !self.has_grant
+    }
+
+    /// Whether it could use a free permit.
+    const fn is_ready(self) -> bool {
+        (self.is_new || self.has_request) && !self.has_permit()
+    }
+
+    pub(super) fn count_change(self, after: Self, meter: &mut Meter) {
+        meter.permits = meter.permits + usize::from(after.has_permit()) - usize::from(self.has_permit());
+        meter.grants = meter.grants + usize::from(after.has_grant) - usize::from(self.has_grant);
+    }
+}
+
+impl Throughput {
+    fn add(&mut self, now: Micros) {
+        let period = now / THROUGHPUT_PERIOD;
+        if period != self.period {
+            let previous = if period == self.period + 1 { self.current } else { 0 };
+            *self = Self { period, current: 0, previous };
+        }
+        self.current += 1;
+    }
+
+    fn recent(&self, now: Micros) -> usize {
+        match (now / THROUGHPUT_PERIOD).checked_sub(self.period) {
+            Some(0) => self.current.max(self.previous),
+            Some(1) => self.current,
+            _ => 0,
+        }
+    }
+}
