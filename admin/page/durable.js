@@ -68,6 +68,7 @@ function durableView(counts) {
     shown.length > 0 && plainTable('groups', shown, GROUP_COLUMNS, keyOf),
     backlogs.length > 0 && plainTable('backlogs', backlogs, BACKLOG_COLUMNS, grainKey),
     counts.topics?.length > 0 && plainTable('topics', counts.topics, TOPIC_COLUMNS, it => it.topic),
+    queueGroupsView(counts.queues),
   ];
 }
 

@@ -27,6 +27,7 @@ function grainPane(target) {
     grain?.failures.length > 0 && failuresView(grain.failures),
     hasStorage && [
       hasData && part('Stored data', dataView()),
+      hasData && target.queues && queuesView(target),
       part(['Durable calls and jobs', button('.more.end', 'Refresh', reload),
         tag('a.more', { href: callsUrl({ kind, name }) }, 'Open the list')], searchResults(target)),
     ],

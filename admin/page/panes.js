@@ -26,6 +26,7 @@ function drawPane() {
 function reloadPane() {
   if (pane.view === 'calls') searchCalls(pane, pane.filter);
   if (pane.name) searchCallsOf(pane);
+  if (pane.name) loadQueues(pane);
   if (pane.data) loadData(pane);
   pollPane();
 }

@@ -13,6 +13,7 @@ mod job;
 mod kinds;
 mod members;
 mod problems;
+mod queue;
 mod storage;
 mod value;
 mod work;
@@ -29,6 +30,7 @@ pub(crate) use self::grain::grain;
 pub(crate) use self::job::step;
 pub(crate) use self::kinds::history;
 use self::problems::Facts;
+pub(crate) use self::queue::{limit_name, queue};
 use self::storage::Storage;
 use crate::view::ClusterView;
 

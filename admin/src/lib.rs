@@ -37,6 +37,7 @@ mod grains;
 mod jobs;
 mod metrics;
 mod query;
+mod queues;
 mod routes;
 mod server;
 mod state;

@@ -17,8 +17,9 @@ use crate::calls::Action;
 use crate::document::Repeats;
 use crate::error::ApiError;
 use crate::query::Parameters;
+use crate::queues::Switch;
 use crate::state::{AdminState, SharedState};
-use crate::{calls, commands, document, erasure, grains, jobs, metrics};
+use crate::{calls, commands, document, erasure, grains, jobs, metrics, queues};
 
 /// The paths of the liveness check and of the readiness check.
 pub(crate) const HEALTH_CHECKS: [[&str; 2]; 2] = [["/livez", "/alive"], ["/readyz", "/ready"]];
@@ -31,6 +32,10 @@ pub(crate) fn all(access: Access) -> Router<Arc<AdminState>> {
         get(move |state, user, filter| calls::plan(action, state, user, filter))
             .post(move |state, user, filter, body| calls::execute(action, state, user, filter, body))
     };
+    let pause_command = |switch| {
+        get(move |state, grain, queue| queues::plan(switch, state, grain, queue))
+            .post(move |state, user, grain, queue, body| queues::execute(switch, state, user, grain, queue, body))
+    };
     Router::new()
         .route("/", get(dashboard))
         .route("/metrics", get(metrics::scrape))
@@ -41,12 +46,15 @@ pub(crate) fn all(access: Access) -> Router<Arc<AdminState>> {
         .route("/api/calls", get(calls::list))
         .route("/api/calls/retry", call_command(Action::Retry))
         .route("/api/calls/discard", call_command(Action::Discard))
+        .route("/api/queues", get(queues::list))
         .route("/api/erase-all", get(erasure::plan).post(erasure::execute))
         .route("/api/grains/{kind}", get(grains::names))
         .route("/api/grains/{kind}/{name}", get(grain))
         .route("/api/grains/{kind}/{name}/data", get(grains::data))
         .route("/api/grains/{kind}/{name}/erase", get(grains::plan_erase).post(grains::erase))
         .route("/api/grains/{kind}/{name}/end", get(commands::plan_deactivate).post(commands::deactivate))
+        .route("/api/grains/{kind}/{name}/pause", pause_command(Switch::Pause))
+        .route("/api/grains/{kind}/{name}/resume", pause_command(Switch::Resume))
         .route("/api/grains/{kind}/{name}/jobs/{id}", get(jobs::show))
         .route("/api/grains/{kind}/{name}/jobs/{id}/wake", get(jobs::plan_wake).post(jobs::wake))
         .route("/api/members/{member}/drain", get(commands::plan_drain).post(commands::drain))
@@ -82,6 +90,7 @@ async fn dashboard() -> impl IntoResponse {
         include_str!("../page/kinds.js"),
         include_str!("../page/activity.js"),
         include_str!("../page/storage.js"),
+        include_str!("../page/queues.js"),
         include_str!("../page/durable.js"),
         include_str!("../page/events.js"),
         include_str!("../page/overview.js"),

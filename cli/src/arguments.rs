@@ -5,8 +5,8 @@ mod selection;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Parser, Subcommand, value_parser};
 
-use self::selection::{CommandFilter, Kind};
-pub(crate) use self::selection::{Filter, ManyGrains, OneGrain, OneJob};
+use self::selection::{CommandFilter, Grain, Kind};
+pub(crate) use self::selection::{Filter, JobsOfGrain, ManyGrains, OneGrain, OneJob};
 use crate::error::EXIT_CODES;
 
 /// Monitor and operate a Gristmill cluster through the admin server of any node
@@ -58,6 +58,13 @@ pub(crate) enum Command {
     Job {
         #[command(flatten)]
         job: OneJob,
+        #[command(flatten)]
+        page: Page,
+    },
+    /// List the grains that have queued or paused jobs, or the queues of one grain (100 by default)
+    Queues {
+        #[command(flatten)]
+        grain: Grain,
         #[command(flatten)]
         page: Page,
     },
@@ -139,6 +146,20 @@ pub(crate) enum Command {
         /// The wait's index, which `gristmill job` shows; required with --yes, so that a repeat ends no later wait
         #[arg(long, required_if_eq("yes", "true"))]
         index: Option<u32>,
+        #[command(flatten)]
+        options: OperationOptions,
+    },
+    /// Let no further step of a grain's jobs begin, until they are resumed
+    Pause {
+        #[command(flatten)]
+        jobs: JobsOfGrain,
+        #[command(flatten)]
+        options: OperationOptions,
+    },
+    /// End an operator's pause
+    Resume {
+        #[command(flatten)]
+        jobs: JobsOfGrain,
         #[command(flatten)]
         options: OperationOptions,
     },

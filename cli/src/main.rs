@@ -56,6 +56,10 @@ fn run(Arguments { command, connection, json }: Arguments) -> Result<ExitCode, C
             let steps = List { path: &job.path(), filter: "", field: "steps", default_limit: 100 };
             steps.print(client, out, page, render::job).map_err(CommandError::about_job)
         }
+        Command::Queues { grain, page } => {
+            let queues = List { path: "queues", filter: &grain.query(), field: "queues", default_limit: 100 };
+            queues.print(client, out, page, render::queues)
+        }
         Command::Grain { grain } => out.print(&client.get(&grain.path(), "kind")?, render::grain),
         Command::Grains { kind, page } => {
             let path = &format!("grains/{}", segment(kind.name()));
@@ -84,6 +88,8 @@ fn run(Arguments { command, connection, json }: Arguments) -> Result<ExitCode, C
             let index = index.map(|index| index.to_string());
             Operation::Wake { job, step, index }.execute(client, out, &options).map_err(CommandError::about_job)
         }
+        Command::Pause { jobs, options } => Operation::Pause(jobs).execute(client, out, &options),
+        Command::Resume { jobs, options } => Operation::Resume(jobs).execute(client, out, &options),
         Command::Retry { calls, options } => Operation::Retry(calls.filter).execute(client, out, &options),
         Command::Discard { calls, options } => Operation::Discard(calls.filter).execute(client, out, &options),
         Command::Erase { grain, options } => Operation::Erase(grain).execute(client, out, &options),

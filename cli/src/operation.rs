@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::arguments::{Filter, ManyGrains, OneGrain, OneJob, OperationOptions};
+use crate::arguments::{Filter, JobsOfGrain, ManyGrains, OneGrain, OneJob, OperationOptions};
 use crate::client::AdminClient;
 use crate::error::CommandError;
 use crate::format::{query, segment, timestamp};
@@ -31,6 +31,8 @@ pub(crate) enum Operation {
     EraseAll(ManyGrains),
     Retry(Filter),
     Discard(Filter),
+    Pause(JobsOfGrain),
+    Resume(JobsOfGrain),
     Wake {
         job: OneJob,
         step: Option<String>,
@@ -78,6 +80,8 @@ impl Operation {
             Self::EraseAll(grains) => format!("erase-all?{}", grains.query()),
             Self::Retry(filter) => format!("calls/retry?{}", filter.query()),
             Self::Discard(filter) => format!("calls/discard?{}", filter.query()),
+            Self::Pause(jobs) => jobs.path("pause"),
+            Self::Resume(jobs) => jobs.path("resume"),
             Self::Wake { job, step, index } => {
                 format!("{}/wake?{}", job.path(), query([("step", step.as_deref()), ("index", index.as_deref())]))
             }

@@ -11,6 +11,7 @@ use serde_json::{Map, Value, json};
 
 use super::format::{extended, time};
 use super::job::wait;
+use super::queue;
 use super::value::value;
 use crate::view::ClusterView;
 
@@ -57,6 +58,7 @@ impl DurableCalls {
 
         summary.groups.sort_by_key(|group| (group.status(), Reverse(group.count), group.since));
         summary.backlogs.retain(|it| it.count >= LARGE_BACKLOG || Duration::from_millis(it.waited) >= LONG_WAIT);
+        summary.queues.sort_by_key(|group| (Reverse(group.length), group.kind.clone(), group.binding));
         summary.topics.retain(|it| Duration::from_millis(it.waited) >= LONG_WAIT);
         Some(Self { summary, at: (slots == CountedCalls::ALL_SLOTS).then_some(at) })
     }
@@ -69,6 +71,7 @@ impl DurableCalls {
             "groups": self.summary.groups.iter().map(group).collect::<Value>(),
             "backlogs": self.summary.backlogs.iter().map(backlog).collect::<Value>(),
             "topics": self.summary.topics.iter().map(topic_backlog).collect::<Value>(),
+            "queues": self.summary.queues.iter().map(queue::group).collect::<Value>(),
         });
         extended(counts.collect(), details)
     }

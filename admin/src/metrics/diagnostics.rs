@@ -6,13 +6,14 @@ use std::fmt;
 use std::time::Duration;
 
 use gristmill::report::internal::{
-    AdmissionReport, Diagnostics, LiveCounts, MemoryReport, MethodCalls, StorageReport, TopicBacklog,
+    AdmissionReport, Diagnostics, LiveCounts, MemoryReport, MethodCalls, QueueGroup, StorageReport, TopicBacklog,
 };
 use gristmill::report::{CallCounts, NodeReport, Outcome};
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType::{Counter, Gauge, Histogram};
 
 use super::encode::{histogram, single};
+use crate::document::limit_name;
 
 pub(super) fn encode(out: &mut DescriptorEncoder<'_>, report: &NodeReport, methods: &[MethodCalls]) -> fmt::Result {
     let Some(diagnostics) = report.diagnostics.as_deref().filter(|it| it.has_metrics) else { return Ok(()) };
@@ -29,6 +30,7 @@ pub(super) fn encode(out: &mut DescriptorEncoder<'_>, report: &NodeReport, metho
     let help = "Time since the durable calls in the slots of this member were last counted.";
     single(out, "durable_calls_count_age_seconds", Gauge, help, age(calls.at))?;
     topics(out, &calls.summary.topics)?;
+    queues(out, &calls.summary.queues, age)?;
     let help = "Kinds that have stored grains, and have had no host for five minutes.";
     single(out, "unhosted_kinds", Gauge, help, diagnostics.unhosted_kinds.len() as f64)?;
 
@@ -63,6 +65,21 @@ fn topics(out: &mut DescriptorEncoder<'_>, backlogs: &[TopicBacklog]) -> fmt::Re
     let longest = backlogs.iter().map(|backlog| backlog.waited).max().unwrap_or_default();
     let help = "Age of the oldest message that waits for a subscriber, in the slots of this member.";
     single(out, "topic_backlog_age_seconds", Gauge, help, longest as f64 / 1e3)
+}
+
+fn queues(out: &mut DescriptorEncoder<'_>, groups: &[QueueGroup], age: impl Fn(Option<u64>) -> f64) -> fmt::Result {
+    let mut gauge = |name, help, value: &dyn Fn(&QueueGroup) -> f64| {
+        let mut family = out.encode_descriptor(name, help, None, Gauge)?;
+        for group in groups {
+            let labels = [("kind", &*group.kind), ("limit", limit_name(group.binding()).unwrap_or("none"))];
+            family.encode_family(&labels)?.encode_gauge(&value(group))?;
+        }
+        Ok(())
+    };
+    gauge("queued_jobs", "Queued jobs in the slots of this member.", &|group| group.length as f64)?;
+    gauge("job_queues", "Queues with waiting or paused jobs in the slots of this member.", &|it| it.queues as f64)?;
+    let help = "Age of the oldest queued job in the slots of this member.";
+    gauge("oldest_queued_job_seconds", help, &|group| age(Some(group.since).filter(|since| *since > 0)))
 }
 
 fn served(out: &mut DescriptorEncoder<'_>, methods: &[MethodCalls]) -> fmt::Result {

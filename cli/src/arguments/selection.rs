@@ -45,6 +45,16 @@ pub(crate) struct Kind {
 
 #[derive(Args)]
 #[group(skip)]
+pub(crate) struct JobsOfGrain {
+    #[command(flatten)]
+    grain: OneGrain,
+    /// Only the jobs of this queue, which `gristmill queues KIND/NAME` shows
+    #[arg(long, value_name = "NAME", allow_hyphen_values = true)]
+    queue: Option<String>,
+}
+
+#[derive(Args)]
+#[group(skip)]
 pub(crate) struct OneJob {
     #[command(flatten)]
     grain: OneGrain,
@@ -107,6 +117,12 @@ pub(crate) struct CommandFilter {
 }
 
 impl Grain {
+    /// Returns the query string, which is empty without a kind.
+    pub(crate) fn query(&self) -> String {
+        let [kind, name] = self.parts();
+        query([("kind", kind), ("name", name)])
+    }
+
     fn parts(&self) -> [Option<&str>; 2] {
         match &self.grain {
             Some((kind, name)) => [Some(kind), Some(name)],
@@ -119,6 +135,12 @@ impl OneGrain {
     pub(crate) fn path(&self) -> String {
         let [kind, name] = self.grain.parts().map(|part| segment(part.unwrap_or_default()));
         format!("grains/{kind}/{name}")
+    }
+}
+
+impl JobsOfGrain {
+    pub(crate) fn path(&self, command: &str) -> String {
+        format!("{}/{command}?{}", self.grain.path(), query([("queue", self.queue.as_deref())]))
     }
 }
 

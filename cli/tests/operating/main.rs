@@ -17,5 +17,6 @@ mod metrics;
 mod node;
 mod operations;
 mod passwords;
+mod queues;
 mod read_only;
 mod server;
