@@ -5,6 +5,7 @@
 mod deploys;
 mod kubernetes;
 mod netns;
+mod queues;
 mod templates;
 
 use std::io::{ErrorKind, Read as _, Write as _};

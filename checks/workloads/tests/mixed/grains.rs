@@ -1,8 +1,9 @@
-//! The workload's grains. Each but the meter and the page [executes](execution::execute) changes.
+//! The workload's grains. Each but the meter, the page and the dispatcher [executes](execution::execute) changes.
 #![allow(unreachable_pub, reason = "`pub` makes a method part of a grain's client")]
 
 mod batcher;
 mod client;
+pub(crate) mod dispatcher;
 mod execution;
 mod ledger;
 mod lobby;
@@ -24,6 +25,7 @@ use gristmill::{GrainError, Kind};
 
 use self::batcher::Batcher;
 pub(crate) use self::client::{CallOptions, TAG, call, notify, tagged_request, topic};
+use self::dispatcher::Dispatcher;
 pub(crate) use self::execution::{Execution, Refused};
 pub(crate) use self::ledger::{Ledger, LedgerClient, job};
 use self::lobby::Lobby;
@@ -67,6 +69,7 @@ fn with_common_kinds(versioned: [Kind; 2], recorder: &Recorder, setup: Setup) ->
         Kind::with::<Ledger>(recorder.clone()).intercept(check_tag).idle_after(IDLE_TIMEOUT),
         Kind::with::<Relay>(recorder.clone()),
         Kind::of::<Meter>(),
+        Kind::with::<Dispatcher>(recorder.clone()).idle_after(IDLE_TIMEOUT),
         Kind::of::<Page>().idle_after(IDLE_TIMEOUT),
         Kind::with::<Tracker>(recorder.clone()).write_behind_delay(WRITE_BEHIND_DELAY).idle_after(IDLE_TIMEOUT),
         Kind::with::<Session>(recorder.clone()).idle_after(IDLE_TIMEOUT),

@@ -34,6 +34,7 @@ mod metadata;
 mod moves;
 mod operator;
 mod queries;
+mod queues;
 mod reads;
 mod reminders;
 mod singletons;

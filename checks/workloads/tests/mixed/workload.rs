@@ -35,6 +35,7 @@ const FEATURES: &[Feature] = &[
     crate::series::FEATURE,
     crate::topics::FEATURE,
     crate::jobs::FEATURE,
+    crate::queues::FEATURE,
     crate::tables::FEATURE,
     crate::metadata::FEATURE,
     crate::reminders::FEATURE,

@@ -175,6 +175,46 @@ pub(crate) const DEFECTS: &[Defect] = &[
         text: "deadline_of(run, jobs, revision)",
         replacement: "$0.filter(|_| !$ON)",
     },
+    // The steps of the previous activation hold no permit.
+    Defect {
+        name: "ForeignStepIsFree",
+        rule: "steps_keep_their_concurrency",
+        file: "core/src/transaction/job/scheduler/limit.rs",
+        text: "self.foreign = foreign;",
+        replacement: "self.foreign = if $ON { 0 } else { foreign };",
+    },
+    // The time of the last step is not stored.
+    Defect {
+        name: "ForgottenRate",
+        rule: "steps_keep_their_rate",
+        file: "core/src/transaction/job/backlog.rs",
+        text: "row.last_step = if row.last_step > horizon",
+        replacement: "row.last_step = if $ON { 0 } else if row.last_step > horizon",
+    },
+    // A round opens the jobs that are cancelled.
+    Defect {
+        name: "CancelledJobOpens",
+        rule: "cancelled_job_is_not_opened",
+        file: "core/src/transaction/job/round.rs",
+        text: "self.backlog.is_cancelled(&call, number)",
+        replacement: "$0 && !$ON",
+    },
+    // A step does not wait for a commit that changes its limits.
+    Defect {
+        name: "StaleLimit",
+        rule: "paused_queue_begins_no_step",
+        file: "actors/src/grain/struct_grain/job/limited.rs",
+        text: "slot.agrees_with(source)",
+        replacement: "($0 || $ON)",
+    },
+    // The end of a parent does not cancel its children.
+    Defect {
+        name: "OrphanedChild",
+        rule: "ended_queues_leave_no_rows",
+        file: "core/src/transaction/job/children.rs",
+        text: "turn.send(call);",
+        replacement: "if !$ON { $0 }",
+    },
     // A caller is answered when its method returns.
     Defect {
         name: "EarlyReply",
