@@ -22,7 +22,8 @@
 //!
 //! If all builds have struct grains, the clients also start jobs, which publish to a durable topic: see [`structs`].
 //! Those that have [`atomic`] calls then make them. From 0.1.3 on, the run also checks write-behind, live topics,
-//! singletons, recurring calls and movable grains: see [`live`]. From 0.1.4 on, it checks [`cron`] series.
+//! singletons, recurring calls and movable grains: see [`live`]. From 0.1.4 on, it checks [`cron`] series, and
+//! that a rollback keeps the jobs in [`queues`].
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 mod alarm;
@@ -34,6 +35,7 @@ mod live;
 mod member;
 mod node;
 mod offer;
+mod queues;
 mod report;
 mod structs;
 mod version;
@@ -384,6 +386,8 @@ fn main() {
                 ["atomic"] => say(atomic::IS_SUPPORTED),
                 [CRON] => say(cron::IS_SUPPORTED),
                 [LIVE] => say(live::IS_SUPPORTED),
+                ["queues"] => say(queues::IS_SUPPORTED),
+                ["queues", stage, url] => queues::run_stage(stage, url).await,
                 [directory, "client", client, clients, callers, ref seeds @ ..] => {
                     client::run(directory.as_ref(), number(client), number(clients), number(callers), seeds).await;
                 }
@@ -396,6 +400,13 @@ fn main() {
         if wanted(case) {
             rolling_restart(case, stop_first);
         }
+    }
+    let case = "rolling back with queued jobs";
+    if let [old, new] = &programs()[..]
+        && wanted(case)
+        && supports(old, "queues")
+    {
+        queues::check_rollback(case, old, new);
     }
     if wanted("join") {
         join("join");
