@@ -20,6 +20,8 @@ mod guide {
     struct Transactions;
     #[doc = include_str!("../docs/guide/jobs.md")]
     struct Jobs;
+    #[doc = include_str!("../docs/guide/queues.md")]
+    struct Queues;
     #[doc = include_str!("../docs/guide/atomic.md")]
     struct Atomic;
     #[doc = include_str!("../docs/guide/scheduling.md")]
