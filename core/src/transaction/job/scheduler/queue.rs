@@ -49,7 +49,7 @@ pub(super) struct Attempt {
     pub(super) since: Micros,
 }
 
-/// The new jobs that have got under way in the current period, and in the one before.
+/// The numbers of new jobs that have begun a step or a wait, in the current period and in the one before.
 #[derive(Debug, Default)]
 struct Throughput {
     period: u64,
@@ -96,7 +96,7 @@ impl Queue {
         }
     }
 
-    /// About how many of its jobs get under way while others are opened.
+    /// An estimate of the jobs that it starts during one round.
     pub(super) fn recent_jobs(&self, now: Micros) -> usize {
         self.throughput.recent(now)
     }
