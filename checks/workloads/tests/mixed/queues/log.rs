@@ -77,9 +77,10 @@ impl<'a> Log<'a> {
 
     /// Whether the workload may have ended it by then, or its parent.
     pub(super) fn may_be_ended(&self, task: &Task, by: Moment) -> bool {
+        let is_done = |task: &Task| self.all(Entry::Done(task.id)).any(|done| done.at < by);
         self.cancellation_of(task).is_some_and(|(_, at)| at < by)
             || self.may_be_deleted(task, by)
-            || self.parent_of(task).is_some_and(|parent| parent.has_hanging_child() || self.may_be_ended(parent, by))
+            || self.parent_of(task).is_some_and(|parent| is_done(parent) || self.may_be_ended(parent, by))
     }
 }
 
