@@ -23,6 +23,7 @@ explore *arguments:
 upgrade seconds='3600':
     .ci/update {{ seconds }}
     WITNESS=stop-first .ci/update {{ seconds }}
+    .ci/update --from 0.1.4 {{ seconds }}
     .ci/update --from 0.1.3 {{ seconds }}
     .ci/update --from 0.1.2 {{ seconds }}
     .ci/update --from 0.1.1 {{ seconds }}

@@ -161,3 +161,13 @@ mod pages_0_1_4 {
     #[doc = include_str!("../0.1.4/docs/guide/values.md")]
     struct Values;
 }
+
+#[cfg(doctest)]
+mod pages_0_1_5 {
+    #[doc = include_str!("../0.1.5/docs/guide/jobs.md")]
+    struct Jobs;
+    #[doc = include_str!("../0.1.5/docs/guide/queues.md")]
+    struct Queues;
+    #[doc = include_str!("../0.1.5/docs/guide/retention.md")]
+    struct Retention;
+}

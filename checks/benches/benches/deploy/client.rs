@@ -9,12 +9,12 @@ use gristmill::{ClusterActor, ClusterContext, GrainRef, RequestError, Shutdown, 
 use gristmill_benches::{say, setting};
 use prost::Message;
 
-use crate::files::{KEYED, LIVE, STRUCTS};
+use crate::files::{KEYED, LIMITS, LIVE, STRUCTS};
 use crate::member::Counted;
 use crate::node::{TIMEOUT, config, end_of_input, now};
 use crate::report::{Answer, Report};
 use crate::version::PROTOCOL;
-use crate::{alarm, atomic, live, structs, version};
+use crate::{alarm, atomic, limits, live, structs, version};
 
 pub(crate) const GRAINS: usize = 1_000;
 
@@ -141,6 +141,9 @@ pub(crate) async fn run(directory: &Path, client: usize, clients: usize, callers
     }
     if directory.join(LIVE).exists() {
         tasks.extend(live::spawn(&context, number, &stopped));
+    }
+    if directory.join(LIMITS).exists() {
+        tasks.extend(limits::spawn(&context, number, &stopped));
     }
     tasks.extend((client..callers).step_by(clients).map(|caller| {
         let grains = (caller..GRAINS).step_by(callers);

@@ -15,6 +15,8 @@ pub(crate) const STRUCTS: &str = "structs";
 pub(crate) const LIVE: &str = "live";
 /// The file whose presence adds the load of `cron.rs`.
 pub(crate) const CRON: &str = "cron";
+/// The file whose presence adds the load of `limits.rs`.
+pub(crate) const LIMITS: &str = "limits";
 
 pub(crate) fn append(file: &Path, line: impl Display) {
     // Write the line in one call, so that the lines of two processes do not interleave.

@@ -22,8 +22,9 @@
 //!
 //! If all builds have struct grains, the clients also start jobs, which publish to a durable topic: see [`structs`].
 //! Those that have [`atomic`] calls then make them. From 0.1.3 on, the run also checks write-behind, live topics,
-//! singletons, recurring calls and movable grains: see [`live`]. From 0.1.4 on, it checks [`cron`] series, and
-//! that a rollback keeps the jobs in [`queues`].
+//! singletons, recurring calls and movable grains: see [`live`]. From 0.1.4 on, it checks [`cron`] series. From
+//! 0.1.5 on, both builds run job queues, children and pauses: see [`limits`]. Version 0.1.4 cannot run those, so a
+//! separate case checks that a rollback to it keeps the jobs in [`queues`].
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 mod alarm;
@@ -31,6 +32,7 @@ mod atomic;
 mod client;
 mod cron;
 mod files;
+mod limits;
 mod live;
 mod member;
 mod node;
@@ -49,7 +51,7 @@ use gristmill_benches::{OtherProcess, argument, run, say, setting, wanted};
 use prost::Message;
 
 use crate::client::GRAINS;
-use crate::files::{CRON, DATABASE, KEYED, LIVE, STRUCTS};
+use crate::files::{CRON, DATABASE, KEYED, LIMITS, LIVE, STRUCTS};
 use crate::member::longest_drain;
 use crate::node::now;
 use crate::report::{Answer, Report, Unanswered, row};
@@ -131,6 +133,9 @@ impl Members {
             if directory.join(STRUCTS).exists() {
                 errors += structs::audit(&case, &directory, &last.said, builds).await;
             }
+            if directory.join(LIMITS).exists() {
+                errors += limits::audit(&case, &directory, &last.said, builds).await;
+            }
             errors
         })
     }
@@ -170,7 +175,7 @@ fn calls_during<T>(
     if is_keyed {
         std::fs::write(directory.join(KEYED), "").unwrap();
     }
-    for load in [STRUCTS, LIVE, CRON] {
+    for load in [STRUCTS, LIVE, CRON, LIMITS] {
         if is_keyed && programs.iter().all(|program| supports(program, load)) {
             std::fs::write(directory.join(load), "").unwrap();
         }
@@ -385,6 +390,7 @@ fn main() {
                 [STRUCTS] => say(structs::IS_SUPPORTED),
                 ["atomic"] => say(atomic::IS_SUPPORTED),
                 [CRON] => say(cron::IS_SUPPORTED),
+                [LIMITS] => say(limits::IS_SUPPORTED),
                 [LIVE] => say(live::IS_SUPPORTED),
                 ["queues"] => say(queues::IS_SUPPORTED),
                 ["queues", stage, url] => queues::run_stage(stage, url).await,
@@ -405,6 +411,7 @@ fn main() {
     if let [old, new] = &programs()[..]
         && wanted(case)
         && supports(old, "queues")
+        && !supports(old, LIMITS)
     {
         queues::check_rollback(case, old, new);
     }

@@ -11,9 +11,9 @@ use gristmill::{
 };
 use gristmill_benches::{say, setting};
 
-use crate::files::{CRON, DATABASE, LIVE, STRUCTS, append};
+use crate::files::{CRON, DATABASE, LIMITS, LIVE, STRUCTS, append};
 use crate::node::{config, end_of_input, now};
-use crate::{alarm, cron, live, structs, version};
+use crate::{alarm, cron, limits, live, structs, version};
 
 /// One in this many grains persists each increment in the shared storage backend. The others save their sum when they
 /// deactivate.
@@ -154,6 +154,9 @@ pub(crate) async fn run(directory: &Path, listen: &str, pays: bool, seeds: &[&st
     }
     if directory.join(CRON).exists() {
         config = config.kind(cron::kind());
+    }
+    if directory.join(LIMITS).exists() {
+        config = limits::kinds(directory).into_iter().fold(config, |config, kind| config.kind(kind));
     }
     // The restarts also turn the witness on and off, if the builds differ in having it.
     if uses_witness(listen) {

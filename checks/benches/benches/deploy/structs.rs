@@ -202,11 +202,11 @@ pub(crate) struct Seen {
     complete: u64,
     ahead: BTreeSet<u64>,
     duplicated: u64,
-    out_of_order: u64,
+    pub(crate) out_of_order: u64,
 }
 
 impl Seen {
-    fn record(&mut self, number: u64) {
+    pub(crate) fn record(&mut self, number: u64) {
         self.out_of_order += u64::from(number > self.complete + 1);
         if number <= self.complete || !self.ahead.insert(number) {
             self.duplicated += 1;
