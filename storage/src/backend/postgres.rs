@@ -17,6 +17,7 @@
 //! | [`user_sql`] | runs the application's statements, queries and scripts |
 //! | [`sharing`] | decides which of those statements may share a transaction |
 //! | [`warnings`] | adds failing logins to the warnings about the configuration |
+//! | [`planner`] | keeps the plans of the backend's own statements independent of statistics |
 //! | [`database`] | runs work on a connection, with retries |
 //! | [`pool`] | limits and reuses connections, and tracks abandoned transactions |
 //! | [`statement`] | defines statements and other units of work |
@@ -35,6 +36,7 @@ mod database;
 mod engine;
 mod failure;
 mod index;
+mod planner;
 mod pool;
 mod recovery;
 mod round_trip;
@@ -74,6 +76,7 @@ use self::connect::password::PasswordSource;
 use self::control::Control;
 use self::database::{Database, Scope};
 use self::engine::Engine;
+use self::planner::{Planner, Query, queries};
 use self::pool::ConnectionPool;
 use self::recovery::Recovery;
 use self::schema::durability;
@@ -100,6 +103,7 @@ use crate::sql::{Sql, SqlRow};
 pub struct PostgresStorage {
     database: Arc<Database>,
     tables: Arc<Tables>,
+    planner: Arc<Planner>,
     reminder_reads: Arc<Batcher<ReminderReads>>,
     control: Option<Arc<Control>>,
     sequence: Arc<Sequence>,
@@ -280,13 +284,14 @@ impl PostgresStorage {
         // One of them may hold the lock for scripts.
         recovery::terminate_silent_sessions(&database).await;
 
-        let sequence = Arc::<Sequence>::default();
         let has_citus = citus::setup::is_installed(&database).await?;
         let is_distributed = citus::setup::prepare(&database, has_citus, options.distributes).await?;
+        let planner = Arc::<Planner>::default();
+        let sequence = Arc::new(Sequence::new(Arc::clone(&planner)));
         let tables = if is_distributed {
             Tables::Citus(Citus::open(&database, &sequence, options.workers).await?)
         } else {
-            Tables::Single(Single::open(&database, &sequence).await?)
+            Tables::Single(Single::open(&database, &planner, &sequence).await?)
         };
 
         // A member that starts does not wait long for `check_configuration`.
@@ -300,12 +305,13 @@ impl PostgresStorage {
 
         let tables = Arc::new(tables);
         Ok(Self {
-            reminder_reads: Batcher::new(ReminderReads, &database),
+            reminder_reads: Batcher::new(ReminderReads(Arc::clone(&planner)), &database),
             control: Control::new(&database, &tables).map(Arc::new),
             _recovery: Arc::new(Recovery::start(Arc::clone(&database), Arc::clone(&sequence))),
             sequence,
             database,
             tables,
+            planner,
             engine,
             has_citus,
             schema,
@@ -327,11 +333,15 @@ impl PostgresStorage {
     }
 
     /// Reads the states of any number of grains, with a statement that suits both kinds of tables.
-    async fn read_states(&self, text: &'static str, values: Values) -> Result<Vec<Row>, StorageError> {
+    async fn read_states(&self, query: &Query, values: Values) -> Result<Vec<Row>, StorageError> {
         if let Tables::Citus(citus) = &*self.tables {
             citus.await_visibility().await?;
         }
-        self.database.read(Scope::Shards, text, values).await
+        self.query(Scope::Shards, query, values).await
+    }
+
+    async fn query(&self, scope: Scope, query: &Query, values: Values) -> Result<Vec<Row>, StorageError> {
+        Ok(self.database.execute(scope, self.planner.statement(query, values)).await?.rows)
     }
 
     async fn refresh_placement(&self) -> Result<(), StorageError> {
@@ -578,18 +588,6 @@ impl GrainStorage for PostgresStorage {
     ) -> StorageFuture<'a, ()> {
         const INSERT: &str =
             "INSERT INTO gristmill_reminders VALUES ($1, $2, $3, $4, $5, $6, $5) ON CONFLICT DO NOTHING";
-        const UPDATE: &str = "WITH own AS (
-                SELECT FROM gristmill_reminders
-                WHERE kind = $1 AND identity = $2 AND method = $3 AND version = $7 FOR NO KEY UPDATE NOWAIT
-            )
-            UPDATE gristmill_reminders SET version = $4, due = $5, period = $6, taken_until = $5
-            WHERE kind = $1 AND identity = $2 AND method = $3 AND version = $7 AND EXISTS (SELECT FROM own)";
-        const DELETE: &str = "WITH own AS (
-                SELECT FROM gristmill_reminders
-                WHERE kind = $1 AND identity = $2 AND method = $3 AND version = $4 FOR UPDATE NOWAIT
-            )
-            DELETE FROM gristmill_reminders
-            WHERE kind = $1 AND identity = $2 AND method = $3 AND version = $4 AND EXISTS (SELECT FROM own)";
         Box::pin(async move {
             let mut values = vec![text(&grain.kind), text(&grain.identity), text(method)];
             if let Some(new) = &new {
@@ -599,31 +597,23 @@ impl GrainStorage for PostgresStorage {
                 values.push(number(old));
             }
 
-            match (old, new) {
+            let statement = match (old, new) {
                 (None, None) => {
                     let exists = self.reminders(grain).await?.iter().any(|stored| stored.method == method);
-                    if exists { Err(StorageError::StaleWriter) } else { Ok(()) }
+                    return if exists { Err(StorageError::StaleWriter) } else { Ok(()) };
                 }
-                (None, Some(_)) => self.database.change(Scope::Local, INSERT, 0, values).await,
-                (Some(_), None) => self.database.change(Scope::Local, DELETE, 0, values).await,
-                (Some(_), Some(_)) => self.database.change(Scope::Local, UPDATE, 0, values).await,
-            }
+                (None, Some(_)) => Statement::write(INSERT, values, 0),
+                (Some(_), None) => self.planner.statement(&queries::DELETE_REMINDER, values),
+                (Some(_), Some(_)) => self.planner.statement(&queries::UPDATE_REMINDER, values),
+            };
+            self.database.change(Scope::Local, statement).await
         })
     }
 
     fn due_reminders(&self, now: u64, again: u64, limit: usize) -> StorageFuture<'_, Vec<(ClusterIdentity, Reminder)>> {
-        // `SKIP LOCKED` gives members that poll concurrently different reminders.
-        const TAKE: &str = "WITH taken AS MATERIALIZED (
-                SELECT kind, identity, method FROM gristmill_reminders
-                WHERE taken_until <= $1 ORDER BY taken_until LIMIT $3 FOR UPDATE SKIP LOCKED
-            )
-            UPDATE gristmill_reminders AS all_of_them SET taken_until = $2 FROM taken
-            WHERE all_of_them.kind = taken.kind AND all_of_them.identity = taken.identity
-                AND all_of_them.method = taken.method
-            RETURNING all_of_them.kind, all_of_them.identity, all_of_them.method, version, due, period";
         Box::pin(async move {
             let values = [now, again, clamp_limit(limit)].map(number).into();
-            let rows = self.database.execute(Scope::Local, Statement::write(TAKE, values, 0)).await?.rows;
+            let rows = self.query(Scope::Local, &queries::TAKE_REMINDERS, values).await?;
             Ok(rows.iter().map(|row| (identity(row), reminder(row))).collect())
         })
     }
@@ -693,7 +683,9 @@ impl GrainStorage for PostgresStorage {
     ) -> StorageFuture<'a, Vec<String>> {
         Box::pin(async move {
             let values = vec![text(kind), text(after.unwrap_or_default()), number(clamp_limit(limit))];
-            let rows = self.read_states(listing::names(after, order), values).await?;
+            let query =
+                listing::names([&queries::FIRST_NAMES, &queries::LAST_NAMES, &queries::NAMES_BEFORE], after, order);
+            let rows = self.read_states(query, values).await?;
             Ok(rows.iter().map(|row| row.get(0)).collect())
         })
     }
@@ -708,13 +700,17 @@ impl GrainStorage for PostgresStorage {
     fn count_rows<'a>(&'a self, keys: Range<&'a [u8]>) -> StorageFuture<'a, u64> {
         match &*self.tables {
             Tables::Single(single) if !single.has_rows => Box::pin(ready(Err(StorageError::NoTurns))),
-            Tables::Single(_) => Box::pin(listing::count_rows(self, keys)),
+            Tables::Single(_) => Box::pin(user_sql::count(&self.database, listing::count_rows(keys))),
             Tables::Citus(citus) => Box::pin(citus.count_rows(keys)),
         }
     }
 
     fn count_names<'a>(&'a self, kind: &'a str) -> StorageFuture<'a, u64> {
-        Box::pin(listing::count_names(self, kind))
+        let sql = Sql::new("SELECT count(*) AS count FROM gristmill_state WHERE kind = $1").bind(kind);
+        match &*self.tables {
+            Tables::Single(_) => Box::pin(user_sql::count(&self.database, sql)),
+            Tables::Citus(_) => Box::pin(async move { listing::counted(self.select(&sql).await) }),
+        }
     }
 
     fn fingerprint(&self) -> StorageFuture<'_, Option<String>> {
@@ -775,9 +771,9 @@ impl GrainStorage for PostgresStorage {
     fn stored_kinds(&self) -> StorageFuture<'_, BTreeSet<String>> {
         Box::pin(async move {
             let mut kinds = BTreeSet::new();
-            for query in listing::NEXT_KIND {
+            for query in [&queries::NEXT_KIND, &queries::NEXT_REMINDED_KIND] {
                 let mut last = String::new();
-                while let Some(row) = self.database.read(Scope::Shards, query, vec![text(&last)]).await?.pop() {
+                while let Some(row) = self.query(Scope::Shards, query, vec![text(&last)]).await?.pop() {
                     last = row.get(0);
                     kinds.insert(last.clone());
                 }
@@ -791,16 +787,10 @@ impl GrainStorage for PostgresStorage {
         after: Option<&'a ClusterIdentity>,
         limit: usize,
     ) -> StorageFuture<'a, Vec<ClusterIdentity>> {
-        const LIST: &str = "SELECT * FROM (
-                (SELECT kind, identity FROM gristmill_state WHERE (kind, identity) > ($1, $2) ORDER BY 1, 2 LIMIT $3)
-                UNION (
-                    SELECT DISTINCT kind, identity FROM gristmill_reminders WHERE (kind, identity) > ($1, $2)
-                    ORDER BY 1, 2 LIMIT $3
-                )
-            ) AS grains ORDER BY 1, 2 LIMIT $3";
         Box::pin(async move {
             let (kind, name) = after.map(|grain| (&*grain.kind, &*grain.identity)).unwrap_or_default();
-            let rows = self.read_states(LIST, vec![text(kind), text(name), number(clamp_limit(limit))]).await?;
+            let values = vec![text(kind), text(name), number(clamp_limit(limit))];
+            let rows = self.read_states(&queries::GRAINS, values).await?;
             Ok(rows.iter().map(identity).collect())
         })
     }

@@ -1,4 +1,7 @@
 //! The SQLite backend.
+//!
+//! After `ANALYZE` has seen few or similar rows, the planner may prefer to scan a table. So a statement names its index,
+//! unless it seeks a unique key or needs no other columns than those of a primary key.
 
 mod answers;
 mod change;
@@ -357,8 +360,9 @@ impl GrainStorage for SqliteStorage {
     }
 
     fn reminders<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Vec<Reminder>> {
-        const LIST: &str =
-            "SELECT method, version, due, period FROM gristmill_reminders WHERE kind = ?1 AND identity = ?2";
+        const LIST: &str = "SELECT method, version, due, period
+            FROM gristmill_reminders INDEXED BY sqlite_autoindex_gristmill_reminders_1
+            WHERE kind = ?1 AND identity = ?2";
         let ClusterIdentity { kind, identity } = grain.clone();
         Box::pin(self.read(move |connection| {
             connection.prepare_cached(LIST)?.query_map([kind.as_str(), identity.as_str()], reminder)?.collect()
@@ -381,15 +385,17 @@ impl GrainStorage for SqliteStorage {
     }
 
     fn due_reminders(&self, now: u64, again: u64, limit: usize) -> StorageFuture<'_, Vec<(ClusterIdentity, Reminder)>> {
-        const TAKE: &str = "UPDATE gristmill_reminders SET taken_until = ?2 WHERE rowid IN (
-                SELECT rowid FROM gristmill_reminders WHERE taken_until <= ?1 ORDER BY taken_until LIMIT ?3
-            ) RETURNING kind, identity, method, version, due, period";
+        const ANY_DUE: &str =
+            "SELECT 1 FROM gristmill_reminders INDEXED BY gristmill_reminders_due WHERE taken_until <= ?1";
+        const DUE: &str = "SELECT kind, identity, method, version, due, period
+            FROM gristmill_reminders INDEXED BY gristmill_reminders_due
+            WHERE taken_until <= ?1 ORDER BY taken_until LIMIT ?2";
+        const TAKE: &str =
+            "UPDATE gristmill_reminders SET taken_until = ?4 WHERE kind = ?1 AND identity = ?2 AND method = ?3";
         Box::pin(async move {
             // Usually nothing is due, and a read is much cheaper than a write transaction.
-            let any_due = move |connection: &Connection| {
-                let any_due = "SELECT EXISTS (SELECT * FROM gristmill_reminders WHERE taken_until <= ?1)";
-                connection.prepare_cached(any_due)?.query_row([now.cast_signed()], |row| row.get(0))
-            };
+            let any_due =
+                move |connection: &Connection| connection.prepare_cached(ANY_DUE)?.exists([now.cast_signed()]);
             if !self.read(any_due).await? {
                 return Ok(Vec::new());
             }
@@ -398,8 +404,18 @@ impl GrainStorage for SqliteStorage {
                     Ok((ClusterIdentity::new(row.get::<_, String>(0)?, row.get::<_, String>(1)?), reminder(row)?))
                 };
                 let limit = i64::try_from(limit).unwrap_or(i64::MAX);
-                let values = [now.cast_signed(), again.cast_signed(), limit];
-                let leased = connection.prepare_cached(TAKE)?.query_map(values, leased)?.collect::<Result<_, _>>()?;
+                let values = [now.cast_signed(), limit];
+                let leased: Vec<_> =
+                    connection.prepare_cached(DUE)?.query_map(values, leased)?.collect::<Result<_, _>>()?;
+                let mut take = connection.prepare_cached(TAKE)?;
+                for (grain, reminder) in &leased {
+                    take.execute((
+                        grain.kind.as_str(),
+                        grain.identity.as_str(),
+                        &reminder.method,
+                        again.cast_signed(),
+                    ))?;
+                }
                 Ok(Some(Applied { leased, ..Applied::default() }))
             });
             Ok(lease.await?.leased)
@@ -450,7 +466,7 @@ impl GrainStorage for SqliteStorage {
         order: Order,
         limit: usize,
     ) -> StorageFuture<'a, Vec<String>> {
-        let text = listing::names(after, order);
+        let text = listing::names([listing::FIRST_NAMES, listing::LAST_NAMES, listing::NAMES_BEFORE], after, order);
         let values = (kind.to_owned(), after.unwrap_or_default().to_owned(), i64::try_from(limit).unwrap_or(i64::MAX));
         Box::pin(
             self.read(move |connection| {
@@ -460,11 +476,13 @@ impl GrainStorage for SqliteStorage {
     }
 
     fn count_rows<'a>(&'a self, keys: Range<&'a [u8]>) -> StorageFuture<'a, u64> {
-        Box::pin(listing::count_rows(self, keys))
+        Box::pin(async move { listing::counted(self.select(&listing::count_rows(keys)).await) })
     }
 
     fn count_names<'a>(&'a self, kind: &'a str) -> StorageFuture<'a, u64> {
-        Box::pin(listing::count_names(self, kind))
+        const COUNT: &str = "SELECT count(*) AS count
+            FROM gristmill_state INDEXED BY sqlite_autoindex_gristmill_state_1 WHERE kind = $1";
+        Box::pin(async move { listing::counted(self.select(&Sql::new(COUNT).bind(kind)).await) })
     }
 
     fn locks_missing_records(&self) -> bool {
@@ -500,7 +518,7 @@ impl GrainStorage for SqliteStorage {
     fn stored_kinds(&self) -> StorageFuture<'_, BTreeSet<String>> {
         Box::pin(self.read(|connection| {
             let mut kinds = BTreeSet::new();
-            for query in listing::NEXT_KIND {
+            for query in [listing::NEXT_KIND, listing::NEXT_REMINDED_KIND] {
                 let mut next_kind = connection.prepare_cached(query)?;
                 let mut last = String::new();
                 while let Some(kind) = next_kind.query_row([&last], |row| row.get(0)).optional()? {

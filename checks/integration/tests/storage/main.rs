@@ -35,6 +35,7 @@ mod sqlite_rows;
 mod sqlite_wal;
 mod stale;
 mod state;
+mod statistics;
 mod tenants;
 mod user_errors;
 mod withdrawal;

@@ -13,8 +13,9 @@ use prost::Message as _;
 use crate::databases::save;
 use crate::suite;
 
-const AS_IN_0_1_1: &str = "DROP FUNCTION gristmill_commit_2, gristmill_commit_small_1, gristmill_scan_1,
-    gristmill_scan_index_1, gristmill_load_1;
+const AS_IN_0_1_1: &str = "DO $$ BEGIN EXECUTE (
+        SELECT 'DROP FUNCTION ' || string_agg(proname, ', ') FROM pg_proc WHERE proname ~ '^gristmill_(?!commit_1)'
+    ); END $$;
     DROP INDEX gristmill_answered, gristmill_queued; ALTER TABLE gristmill_rows RESET (autovacuum_vacuum_scale_factor)";
 
 const ALL_ANSWERS: IndexScan = IndexScan::Answers { slot: 0, times: 0..u64::MAX, limit: 10 };
@@ -71,6 +72,35 @@ async fn database_of_0_1_3_lacks_only_the_combined_load() {
 }
 
 #[tokio::test]
+async fn owner_revises_the_functions_of_0_1_4_in_place() {
+    let Some(server) = Server::shared().await else { return };
+    let url = server.create("unrevised", "").await;
+    let admin = server.session("unrevised").await;
+    let dump = include_str!("../../../released/0.1.4/stored/state.sql");
+    connect(&url).await.execute_batch(AS_IN_0_1_1).await.unwrap();
+    for rest in dump.split("CREATE FUNCTION").skip(1) {
+        let (definition, _) = rest.split_once("$$;").unwrap();
+        admin.batch_execute(&format!("CREATE OR REPLACE FUNCTION {definition}$$")).await.unwrap();
+    }
+    let limited = limited_user(&server, "unrevised").await;
+    let grant = "REVOKE ALL ON FUNCTION gristmill_commit_2 FROM PUBLIC;
+        GRANT EXECUTE ON FUNCTION gristmill_commit_2 TO unrevised";
+    admin.batch_execute(grant).await.unwrap();
+    let revised = async || count(&admin, "pg_proc WHERE prosrc LIKE '%-- revision 2%'").await;
+
+    let member = connect(&limited).await;
+    save(&member, "before").await.unwrap();
+    assert_eq!(revised().await, 0);
+    let warnings = member.check_configuration().await.unwrap();
+    assert!(!warnings.concat().contains("function"), "{warnings:?}");
+
+    connect(&url).await;
+    assert_eq!(revised().await, 3);
+    assert_eq!(member.check_configuration().await, Ok(vec![]), "it keeps its privileges");
+    save(&member, "after").await.unwrap();
+}
+
+#[tokio::test]
 async fn warnings_name_the_statements_that_resolve_them() {
     let Some(server) = Server::shared().await else { return };
     let url = server.create("large_table", "").await;
@@ -101,7 +131,9 @@ async fn scans_run_without_jit() {
         CREATE POLICY interpreted ON gristmill_rows USING (current_setting('jit') = 'off')";
     owner.execute_batch(policy).await.unwrap();
     let member = connect(&limited_user(&server, "compiled").await).await;
-    assert_eq!(member.count_rows(b"a"..b"b").await, Ok(0));
+    assert!(member.select(&Sql::new("SELECT key FROM gristmill_rows")).await.unwrap().is_empty());
+    assert_eq!(member.count_rows(b"a"..b"b").await, Ok(1));
+    assert_eq!(member.scan(b"a"..b"b", Order::Descending, 1).await.unwrap().len(), 1);
     assert_eq!(member.scan(b"a"..b"b", Order::Ascending, 1).await.unwrap().len(), 1);
 }
 

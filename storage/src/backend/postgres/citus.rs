@@ -60,6 +60,7 @@ use super::batch::{Batcher, Batching as _};
 use super::connect::Connector;
 use super::database::Database;
 use super::failure::Failure;
+use super::planner::Planner;
 use super::sequence::Sequence;
 use super::sharing::SqlTransactions;
 use super::statement::Session;
@@ -175,7 +176,9 @@ impl Citus {
         if place.is_none_or(|place| place.lock.is_none() && !layout::is_poll(keys.clone())) {
             self.await_visibility().await?;
         }
-        let Some(Place { part, .. }) = place else { return scan::alone(&self.database, keys, order, limit).await };
+        let Some(Place { part, .. }) = place else {
+            return scan::alone(&self.database, &Planner::default(), keys, order, limit).await;
+        };
         let scans = if order == Order::Ascending { &self.ascending } else { &self.descending };
         scans.get(part).run(scan::Scan::new(keys, limit)).await
     }

@@ -21,6 +21,7 @@ use self::task::{ControlRequest, ControlTask, Operation, Reply};
 use super::Tables;
 use super::database::Database;
 use super::failure::{Failure, Fault};
+use super::planner::Planner;
 use super::pool::RECONNECT_BACKOFF;
 use super::pool::reserved::Reservation;
 use super::sharing::SqlTransactions;
@@ -130,7 +131,9 @@ impl Control {
         let operation = operation.clone();
         let response = Caller::current().scope(async move {
             match (&*tables, operation) {
-                (Tables::Single(_), Operation::Load(key)) => database.run(LoadFromPrimary(key)).await,
+                (Tables::Single(single), Operation::Load(key)) => {
+                    database.run(LoadFromPrimary { planner: Arc::clone(&single.planner), key }).await
+                }
                 (Tables::Citus(citus), Operation::Load(key)) => citus.load(&key).await,
                 (Tables::Single(single), Operation::Commit(commit)) => {
                     single.commit(commit.into(), SqlTransactions::Separate).await.map(|_| None)
@@ -149,7 +152,10 @@ impl Control {
 }
 
 /// A pool of the application may be connected to a standby, whose records must not renew a lease.
-struct LoadFromPrimary(ClusterIdentity);
+struct LoadFromPrimary {
+    planner: Arc<Planner>,
+    key: ClusterIdentity,
+}
 
 impl Work for LoadFromPrimary {
     type Response = Option<Record>;
@@ -159,6 +165,6 @@ impl Work for LoadFromPrimary {
     }
 
     async fn run(&self, session: Session<'_>) -> Result<Self::Response, Failure> {
-        Ok(load_from_primary(std::slice::from_ref(&self.0), session).await?.pop().flatten())
+        Ok(load_from_primary(&self.planner, std::slice::from_ref(&self.key), session).await?.pop().flatten())
     }
 }

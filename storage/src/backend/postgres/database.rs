@@ -122,14 +122,8 @@ impl Database {
     }
 
     /// Runs a conditional write. Fails with [`StorageError::StaleWriter`] if it changes no row.
-    pub(super) async fn change(
-        self: &Arc<Self>,
-        scope: Scope,
-        text: &'static str,
-        size: usize,
-        values: Values,
-    ) -> Result<(), StorageError> {
-        let output = self.execute(scope, Statement::write(text, values, size)).await?;
+    pub(super) async fn change(self: &Arc<Self>, scope: Scope, statement: Statement) -> Result<(), StorageError> {
+        let output = self.execute(scope, statement).await?;
         if output.affected == 0 { Err(StorageError::StaleWriter) } else { Ok(()) }
     }
 

@@ -49,7 +49,8 @@ macro_rules! select {
 /// so without these settings it may read and sort the whole range for each page.
 pub(super) const FUNCTION: &str = concat!(
     "(of_answers BOOLEAN, first BYTEA, behind BYTEA, most BIGINT) RETURNS TABLE (row_key BYTEA, row_value BYTEA)
-    LANGUAGE plpgsql STABLE SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
+    LANGUAGE plpgsql STABLE SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET jit = off
+    AS $$ -- revision 2
     BEGIN IF of_answers THEN ",
     select!("A", answered!(), "substr(value, 1, 7)"),
     " ELSE ",

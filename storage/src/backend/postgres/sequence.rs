@@ -13,6 +13,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::{ToSql, Type};
 
 use super::database::{Database, Scope};
+use super::planner::{Planner, queries};
 use super::{bytes, number};
 use crate::backend::listing::inbox_and_number;
 use crate::error::StorageError;
@@ -38,7 +39,6 @@ const FIND: &str = "SELECT COALESCE(pg_sequence_last_value(oid), 0) AS last,
     FROM pg_class WHERE oid = to_regclass('gristmill_appended')
         AND has_sequence_privilege(to_regclass('gristmill_appended'), 'USAGE, SELECT')";
 
-const LAST_KEYS: &str = "SELECT key FROM gristmill_rows WHERE key >= $1 AND key < $2 ORDER BY key DESC LIMIT $3";
 const SCAN_BATCH: u64 = 5_000;
 
 const DRAW: &str = "SELECT max(nextval('gristmill_appended')) FROM generate_series(1, $1)";
@@ -53,6 +53,7 @@ const SET: &str = "SELECT CASE WHEN nextval('gristmill_appended') < $1 - $2 THEN
 
 #[derive(Default)]
 pub(super) struct Sequence {
+    planner: Arc<Planner>,
     /// The highest number that is known to have been drawn.
     highest: AtomicU64,
     is_readable: AtomicBool,
@@ -63,6 +64,10 @@ pub(super) struct Sequence {
 }
 
 impl Sequence {
+    pub(super) fn new(planner: Arc<Planner>) -> Self {
+        Self { planner, ..Self::default() }
+    }
+
     pub(super) fn record(&self, drawn: u64) {
         self.highest.fetch_max(drawn, Ordering::Relaxed);
     }
@@ -89,7 +94,7 @@ impl Sequence {
 
         let is_behind = last(&found) < known;
         if !self.is_scanned.load(Ordering::Relaxed) || is_behind && self.check().is_ok() {
-            self.record(highest_stored(database).await?);
+            self.record(highest_stored(database, &self.planner).await?);
             self.is_scanned.store(true, Ordering::Relaxed);
         } else if !is_behind {
             *lock(&self.remedy) = None;
@@ -106,14 +111,13 @@ fn last(row: &Row) -> u64 {
 }
 
 /// Reads the inboxes backwards. Each page skips the rest of the inbox in which the one before has ended.
-async fn highest_stored(database: &Arc<Database>) -> Result<u64, StorageError> {
+async fn highest_stored(database: &Arc<Database>, planner: &Planner) -> Result<u64, StorageError> {
     let inboxes = Table::Inbox.all();
     let mut end = inboxes.end.to_vec();
     let mut highest = 0;
     loop {
-        let page = database
-            .read(Scope::Shards, LAST_KEYS, vec![bytes(&inboxes.start), bytes(&end), number(SCAN_BATCH)])
-            .await?;
+        let values = vec![bytes(&inboxes.start), bytes(&end), number(SCAN_BATCH)];
+        let page = database.execute(Scope::Shards, planner.statement(&queries::LAST_KEYS, values)).await?.rows;
         for row in &page {
             let key: &[u8] = row.get(0);
             let (inbox, stored) = inbox_and_number(key);

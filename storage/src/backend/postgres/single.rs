@@ -15,12 +15,13 @@ use self::contended::compare_and_set;
 use super::batch::changes::CommitGroup;
 use super::batch::commit::Commits;
 use super::batch::index_scan::IndexScans;
-use super::batch::load::{self, Load, Loads, record};
+use super::batch::load::{self, Load, Loads};
 use super::batch::scan::{self, Scans};
 use super::batch::sql_commit::SqlCommits;
 use super::batch::{Batcher, Batching as _};
 use super::database::{Database, Scope};
 use super::failure::{Failure, Fault};
+use super::planner::{Planner, queries};
 use super::schema::optional::OptionalObjects;
 use super::sequence::Sequence;
 use super::sharing::SqlTransactions;
@@ -33,6 +34,7 @@ use crate::grain_storage::StorageFuture;
 
 pub(super) struct Single {
     database: Arc<Database>,
+    pub(super) planner: Arc<Planner>,
     commits: Arc<Batcher<Commits>>,
     /// Separate from `commits`, so that the application's statements delay no commit without any.
     sql_commits: Arc<Batcher<SqlCommits<Commits>>>,
@@ -47,9 +49,13 @@ pub(super) struct Single {
 
 impl Single {
     /// Creates what is missing of the tables, as far as that is allowed.
-    pub(super) async fn open(database: &Arc<Database>, sequence: &Arc<Sequence>) -> Result<Self, StorageError> {
+    pub(super) async fn open(
+        database: &Arc<Database>,
+        planner: &Arc<Planner>,
+        sequence: &Arc<Sequence>,
+    ) -> Result<Self, StorageError> {
         let has_rows = schema::prepare(database).await?;
-        let objects = Arc::<OptionalObjects>::default();
+        let objects = Arc::new(OptionalObjects::new(Arc::clone(planner)));
         if has_rows {
             objects.create(database).await?;
         }
@@ -66,6 +72,7 @@ impl Single {
             scans: Batcher::new(Scans(Arc::clone(&objects)), database),
             index_scans: Batcher::new(IndexScans, database),
             database: Arc::clone(database),
+            planner: Arc::clone(planner),
             objects,
             snapshots,
             has_rows,
@@ -85,15 +92,11 @@ impl Single {
     }
 
     pub(super) async fn load_many(&self, kind: &str, names: &[String]) -> Result<Vec<Option<Record>>, StorageError> {
+        let grains = Vec::from_iter(names.iter().map(|name| ClusterIdentity::new(kind, name)));
+        let run = |query| self.database.execute(Scope::Shards, self.planner.statement(query, load::values(&grains)));
         // A statement of its own, so that no lock is held while large states are sent.
-        const AWAIT_COMMITS: &str = "SELECT count(*) FROM unnest($2) AS name,
-            LATERAL (SELECT FROM gristmill_state WHERE kind = $1 AND identity = name FOR SHARE) AS found";
-        const LOAD: &str = "SELECT version, schema, data FROM unnest($2) WITH ORDINALITY AS asked (name, number)
-            LEFT JOIN LATERAL (SELECT * FROM gristmill_state WHERE kind = $1 AND identity = name LIMIT 1) AS found
-            ON TRUE ORDER BY number";
-        let values = || vec![text(kind), (Box::new(names.to_vec()), Type::TEXT_ARRAY)];
-        self.database.read_and_lock(Scope::Shards, AWAIT_COMMITS, values()).await?;
-        Ok(self.database.read(Scope::Shards, LOAD, values()).await?.iter().map(record).collect())
+        run(&queries::AWAIT_COMMITS).await?;
+        Ok(load::records(grains.len(), &run(&queries::RECORDS).await?.rows))
     }
 
     /// A write first locks its row with `NOWAIT`. While another session holds that lock, the grain keeps retrying, but
@@ -135,7 +138,7 @@ impl Single {
             return match old {
                 Some(old) => {
                     values.push(number(old));
-                    self.database.change(Scope::Shards, DELETE, 0, values).await
+                    self.database.change(Scope::Shards, Statement::write(DELETE, values, 0)).await
                 }
                 None if self.load(grain).await?.is_some() => Err(StorageError::StaleWriter),
                 None => Ok(()),
@@ -151,9 +154,9 @@ impl Single {
         match old {
             Some(old) => {
                 values.push(number(old));
-                self.database.change(Scope::Shards, UPDATE, size, values).await
+                self.database.change(Scope::Shards, Statement::write(UPDATE, values, size)).await
             }
-            None => self.database.change(Scope::Shards, INSERT, size, values).await,
+            None => self.database.change(Scope::Shards, Statement::write(INSERT, values, size)).await,
         }
     }
 
@@ -190,7 +193,7 @@ impl Single {
         }
         match order {
             Order::Ascending => Box::pin(self.scans.run(scan::Scan::new(keys, limit))),
-            Order::Descending => Box::pin(scan::alone(&self.database, keys, order, limit)),
+            Order::Descending => Box::pin(scan::alone(&self.database, &self.planner, keys, order, limit)),
         }
     }
 
@@ -214,14 +217,11 @@ impl Single {
 
 /// Loads records on a connection that rarely writes, and so would not notice that its server has been demoted.
 pub(super) async fn load_from_primary(
+    planner: &Planner,
     grains: &[ClusterIdentity],
     session: Session<'_>,
 ) -> Result<Vec<Option<Record>>, Failure> {
-    const LOAD: &str = "SELECT version, schema, data, number, read_only::boolean
-        FROM current_setting('transaction_read_only') AS read_only,
-            unnest($1, $2) WITH ORDINALITY AS asked (k, i, number)
-        LEFT JOIN LATERAL (SELECT * FROM gristmill_state WHERE kind = k AND identity = i LIMIT 1) AS found ON TRUE";
-    let rows = Statement::read(LOAD, load::values(grains)).run(session).await?.rows;
+    let rows = planner.statement(&queries::RECORDS, load::values(grains)).run(session).await?.rows;
     if rows.iter().any(|row| row.get("read_only")) {
         return Err(Failure { fault: Fault::Retryable("the server is read-only".into()), closes_connection: true });
     }

@@ -100,12 +100,16 @@ pub(super) trait Work: Send + Sync + 'static {
 }
 
 impl Statement {
-    pub(super) const fn read(text: &'static str, values: Values) -> Self {
-        Self { text: Cow::Borrowed(text), values, access: Access::Read, size: 0, is_prepared: false }
+    pub(super) fn new(text: impl Into<Cow<'static, str>>, values: Values, access: Access) -> Self {
+        Self { text: text.into(), values, access, size: 0, is_prepared: false }
+    }
+
+    pub(super) fn read(text: &'static str, values: Values) -> Self {
+        Self::new(text, values, Access::Read)
     }
 
     pub(super) fn write(text: impl Into<Cow<'static, str>>, values: Values, size: usize) -> Self {
-        Self { text: text.into(), values, access: Access::Write, size, is_prepared: false }
+        Self { size, ..Self::new(text, values, Access::Write) }
     }
 
     /// Prepares the statement where the connection allows it. Its plan must not depend on the size of a table.

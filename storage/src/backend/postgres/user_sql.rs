@@ -29,6 +29,7 @@ use super::failure::{Failure, ends_session, with_timeout};
 use super::sharing::SchemaCheck;
 use super::silence::{LINK_TIMEOUT, declare_timeout, query_settings, transaction_settings};
 use super::statement::{Access, Session, Statement, TRANSFER_TIMEOUT, Work};
+use crate::backend::listing::counted;
 use crate::caller::budget::Budget;
 use crate::error::StorageError;
 use crate::sql::{Sql, SqlRow, SqlValue, time};
@@ -44,6 +45,9 @@ const STATEMENT_TIMEOUT_MS: usize = 2_000;
 /// The text format of values must not depend on the server's settings.
 const BEGIN_READ: &str = "BEGIN READ ONLY; SET LOCAL lock_timeout = '100ms'; SET LOCAL extra_float_digits = 3;
     SET LOCAL DateStyle = ISO; SET LOCAL bytea_output = hex; SET LOCAL cursor_tuple_fraction = 1";
+
+/// A count of a few rows must not read the table, whatever share the statistics give them.
+const COUNT_SETTINGS: &str = "SET LOCAL enable_seqscan = off; SET LOCAL jit = off; ";
 
 /// The number of executions in one transaction from which a statement is prepared.
 const MIN_PREPARED: usize = 3;
@@ -84,10 +88,12 @@ pub(super) struct Transaction<'a> {
     pub(super) changes_session: bool,
 }
 
-/// An application query.
+/// An application query, or a count.
 struct Select {
     dialect: &'static Dialect,
     sql: Sql,
+    /// Further settings of its transaction.
+    settings: &'static str,
     /// The caller's deadline.
     deadline: Instant,
 }
@@ -99,7 +105,17 @@ pub(super) async fn select(
     sql: &Sql,
 ) -> Result<Vec<SqlRow>, StorageError> {
     sql.check()?;
-    database.run(Select { dialect, sql: sql.clone(), deadline: Budget::deadline_of_query() }).await
+    database.run(Select { dialect, sql: sql.clone(), settings: "", deadline: Budget::deadline_of_query() }).await
+}
+
+/// Runs one of the backend's counts on a single server.
+pub(super) async fn count(database: &Arc<Database>, sql: Sql) -> Result<u64, StorageError> {
+    let rows = async {
+        sql.check()?;
+        let deadline = Budget::deadline_of_query();
+        database.run(Select { dialect: &POSTGRES, sql, settings: COUNT_SETTINGS, deadline }).await
+    };
+    counted(rows.await)
 }
 
 impl Dialect {
@@ -241,7 +257,8 @@ impl Work for Select {
 
         let timeout = remaining.min(TRANSFER_TIMEOUT / 2);
         let settings = query_settings(limit.min(LINK_TIMEOUT), timeout);
-        let reset = begin(self.changes_session(), session, &[format!("{BEGIN_READ}; {settings}")]).await?;
+        let request = format!("{BEGIN_READ}; {}{settings}", self.settings);
+        let reset = begin(self.changes_session(), session, &[request]).await?;
 
         let QueryText { declare, fetch } = QueryText::new(comment, &self.sql);
         let mut found = Vec::new();

@@ -18,11 +18,9 @@ use crate::commit::Record;
 /// Fewer than for other requests, because a response may be large.
 pub(in crate::backend::postgres) const MAX_LOADS: usize = 64;
 
-const ONE: &str =
-    "SELECT version, schema, data, 1::bigint FROM gristmill_state WHERE kind = $1[1] AND identity = $2[1]";
-
 /// `LIMIT` keeps the planner from choosing a join that reads the whole table.
-const MANY: &str = "SELECT version, schema, data, number FROM unnest($1, $2) WITH ORDINALITY AS asked (k, i, number),
+const WITHOUT_FUNCTION: &str = "SELECT version, schema, data, number
+    FROM unnest($1, $2) WITH ORDINALITY AS asked (k, i, number),
     LATERAL (SELECT * FROM gristmill_state WHERE kind = k AND identity = i LIMIT 1) AS found";
 
 /// Its results end with the number of their load or scan, and a key. Only those of a scan have one.
@@ -54,12 +52,11 @@ impl Batching for Loads {
     }
 
     async fn run(&self, loads: &[Load], session: Session<'_>) -> Result<Vec<Self::Response>, Failure> {
-        let is_one_record = matches!(loads, [load] if load.scans.is_empty());
-        if self.0.has_load_function() && !is_one_record {
+        if self.0.has_load_function() {
             return run_with_function(loads, session).await;
         }
-        let text = if loads.len() == 1 { ONE } else { MANY };
-        let rows = Statement::read(text, values(loads.iter().map(|load| &load.grain))).run(session).await?.rows;
+        let values = values(loads.iter().map(|load| &load.grain));
+        let rows = Statement::read(WITHOUT_FUNCTION, values).run(session).await?.rows;
         Ok(records(loads.len(), &rows).into_iter().map(|record| (record, Vec::new())).collect())
     }
 }

@@ -10,6 +10,7 @@ use tokio_postgres::types::Type;
 use super::{Batching, share};
 use crate::backend::postgres::database::{Database, Scope};
 use crate::backend::postgres::failure::Failure;
+use crate::backend::postgres::planner::{Planner, queries};
 use crate::backend::postgres::schema::optional::OptionalObjects;
 use crate::backend::postgres::statement::{Access, Session, Statement, Values};
 use crate::backend::postgres::{bytes, clamp_limit, key_and_value, number};
@@ -62,14 +63,14 @@ impl Batching for Scans {
 /// Runs a scan as a statement of its own.
 pub(in crate::backend::postgres) async fn alone(
     database: &Arc<Database>,
+    planner: &Planner,
     keys: Range<&[u8]>,
     order: Order,
     limit: usize,
 ) -> Result<Rows, StorageError> {
-    const FIRST: &str = "SELECT key, value FROM gristmill_rows WHERE key >= $1 AND key < $2 ORDER BY key LIMIT $3";
-    const LAST: &str = "SELECT key, value FROM gristmill_rows WHERE key >= $1 AND key < $2 ORDER BY key DESC LIMIT $3";
+    let query = if order == Order::Ascending { &queries::FIRST_ROWS } else { &queries::LAST_ROWS };
     let values = vec![bytes(keys.start), bytes(keys.end), number(clamp_limit(limit))];
-    let rows = database.read(Scope::Shards, if order == Order::Ascending { FIRST } else { LAST }, values).await?;
+    let rows = database.execute(Scope::Shards, planner.statement(query, values)).await?.rows;
     Ok(rows.iter().map(key_and_value).collect())
 }
 

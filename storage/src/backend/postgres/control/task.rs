@@ -234,8 +234,8 @@ impl ControlTask {
             (Tables::Citus(citus), BatchOperation::Commit(commit)) => {
                 citus.commit_on(commit, session).await.map(|()| vec![None])
             }
-            (Tables::Single(_), BatchOperation::Loads(keys)) => {
-                with_timeout(READ_TIMEOUT, single::load_from_primary(keys, session)).await?
+            (Tables::Single(single), BatchOperation::Loads(keys)) => {
+                with_timeout(READ_TIMEOUT, single::load_from_primary(&single.planner, keys, session)).await?
             }
             (Tables::Citus(_), BatchOperation::Loads(keys)) => {
                 let mut records = Vec::new();

@@ -1,13 +1,17 @@
 //! The functions that apply a batch of commits, and run a batch of scans or loads.
 //!
 //! They are functions because each server process caches their plans, and planning would take longer than execution.
-//! The settings keep a plan that was made for a small table from reading all of a large one. The number in a name
-//! changes with the definition, so that members of other versions keep working.
+//! The settings keep the plans [independent of statistics](crate::backend::postgres::planner). The number in a name
+//! changes with the parameters or the behaviour, so that members of other versions keep working. A [`REVISION`] changes
+//! only the plans, and so keeps the name and the privileges.
 
 use crate::backend::postgres::index;
 
 /// The name of a function, with its parameters and body.
 pub(super) type Function = (&'static str, &'static str);
+
+/// The comment in the body of a function that replaces the one of versions 0.1.2 to 0.1.5.
+pub(super) const REVISION: &str = "-- revision 2";
 
 /// The functions that are used together.
 pub(super) const BASIC: [Function; 4] = [
@@ -25,6 +29,8 @@ pub(super) const LOAD_WITH_ROWS: Function = ("gristmill_load_1", LOAD);
 /// Returns the sequence numbers of the appended rows, each negated unless its probe has found the prefix empty. A probe
 /// reads backwards, because the entries of handled calls stay at the start of an inbox until the next vacuum.
 ///
+/// With `kind = k`, the planner could read the whole primary key, and look for each record in the batch.
+///
 /// The short `lock_timeout` makes a grain whose row is locked by another program retry instead of tying up a
 /// connection. It is raised before the inserts, which may have to wait while another session extends the table.
 const COMMIT: &str = "(
@@ -32,7 +38,7 @@ const COMMIT: &str = "(
         removed BYTEA[], cleared BYTEA[], set_keys BYTEA[], set_values BYTEA[], added BYTEA[], added_values BYTEA[],
         prefixes BYTEA[], appended_values BYTEA[], probes BOOLEAN[]
     ) RETURNS BIGINT[] LANGUAGE plpgsql SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off
-    SET plan_cache_mode = force_generic_plan SET lock_timeout = '10ms' AS $$
+    SET enable_sort = off SET plan_cache_mode = force_generic_plan SET lock_timeout = '10ms' AS $$ -- revision 2
     DECLARE
         updates INT := 0;
         inserts INT[];
@@ -60,7 +66,7 @@ const COMMIT: &str = "(
                 SELECT unnest(kinds), unnest(identities), unnest(old_versions), unnest(new_versions), unnest(schemas),
                     unnest(new_data)
             ) AS given (k, i, expected, next, s, d)
-            WHERE kind = k AND identity = i AND version = expected AND next IS NOT NULL;
+            WHERE kind = ANY (ARRAY[k]) AND identity = i AND version = expected AND next IS NOT NULL;
             GET DIAGNOSTICS changed = ROW_COUNT;
             IF changed < updates THEN
                 RAISE SQLSTATE 'GM001';
@@ -126,7 +132,8 @@ const COMMIT: &str = "(
 const COMMIT_SMALL: &str = "(
         k TEXT, i TEXT, expected BIGINT, next BIGINT, s INT, d BYTEA,
         removed BYTEA, added BYTEA, added_value BYTEA, prefix BYTEA, appended_value BYTEA, probe BOOLEAN
-    ) RETURNS BIGINT[] LANGUAGE plpgsql SET enable_seqscan = off SET lock_timeout = '10ms' AS $$
+    ) RETURNS BIGINT[] LANGUAGE plpgsql SET enable_seqscan = off SET enable_sort = off SET lock_timeout = '10ms'
+    AS $$ -- revision 2
     DECLARE
         setting TEXT;
         number BIGINT;

@@ -8,10 +8,12 @@ use gristmill_messages::logging;
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
-use super::functions::{BASIC, Function, LOAD_WITH_ROWS};
+use super::functions::{BASIC, Function, LOAD_WITH_ROWS, REVISION};
 use super::read_one;
 use crate::backend::postgres::database::{Database, Scope};
 use crate::backend::postgres::index::{ANSWERED, Index, QUEUED};
+use crate::backend::postgres::planner::{Planner, queries};
+use crate::backend::postgres::text;
 use crate::backend::postgres::user_sql::session::Script;
 use crate::error::StorageError;
 
@@ -25,14 +27,16 @@ const AUTOVACUUM: &str = "ALTER TABLE gristmill_rows SET (autovacuum_vacuum_scal
 const FIND: &str = "SELECT relnamespace::regnamespace::text AS schema, quote_ident(current_user) AS member,
         has_schema_privilege(relnamespace, 'CREATE') AS may_create, pg_has_role(relowner, 'USAGE') AS is_owner,
         reloptions IS NULL AS has_defaults,
-        functions, executable,
+        functions, executable, revised, owned,
         ARRAY(
             SELECT index.relname::text FROM pg_index JOIN pg_class AS index ON index.oid = indexrelid
             WHERE indrelid = rows.oid AND indisvalid
         ) AS indexes
     FROM pg_class AS rows, LATERAL (
         SELECT array_agg(proname::text) AS functions,
-            array_agg(proname::text) FILTER (WHERE has_function_privilege(oid, 'EXECUTE')) AS executable
+            array_agg(proname::text) FILTER (WHERE has_function_privilege(oid, 'EXECUTE')) AS executable,
+            array_agg(proname::text) FILTER (WHERE strpos(prosrc, $2) > 0) AS revised,
+            array_agg(proname::text) FILTER (WHERE pg_has_role(proowner, 'USAGE')) AS owned
         FROM pg_proc WHERE oid IN (SELECT to_regproc(unnest($1))) AND pronamespace = relnamespace
     ) AS found
     WHERE oid = 'gristmill_rows'::regclass";
@@ -40,12 +44,17 @@ const FIND: &str = "SELECT relnamespace::regnamespace::text AS schema, quote_ide
 /// Whether this member can use the functions and the indexes.
 #[derive(Debug, Default)]
 pub(in crate::backend::postgres) struct OptionalObjects {
+    planner: Arc<Planner>,
     has_functions: AtomicBool,
     has_load_function: AtomicBool,
     has_indexes: AtomicBool,
 }
 
 impl OptionalObjects {
+    pub(in crate::backend::postgres) fn new(planner: Arc<Planner>) -> Self {
+        Self { planner, ..Self::default() }
+    }
+
     pub(in crate::backend::postgres) fn has_functions(&self) -> bool {
         self.has_functions.load(Ordering::Relaxed)
     }
@@ -58,16 +67,18 @@ impl OptionalObjects {
         self.has_indexes.load(Ordering::Relaxed)
     }
 
-    /// Creates the missing objects as far as that is allowed and quick.
+    /// Creates the missing objects and revises outdated functions, as far as that is allowed and quick.
     pub(in crate::backend::postgres) async fn create(&self, database: &Arc<Database>) -> Result<(), StorageError> {
         let found = find(database).await?;
         let schema: &str = found.get("schema");
         let may_create: bool = found.get("may_create");
 
         let mut scripts = Vec::new();
-        let absent = all_functions().filter(|function| !lists(&found, "functions", function));
-        let definitions: String =
-            absent.map(|(name, rest)| format!("CREATE OR REPLACE FUNCTION {schema}.{name}{rest};")).collect();
+        let is_needed = |name: &&str| {
+            !lists(&found, "functions", name) || is_outdated(&found, name) && lists(&found, "owned", name)
+        };
+        let create = |(name, rest)| format!("CREATE OR REPLACE FUNCTION {schema}.{name}{rest};");
+        let definitions: String = definitions().filter(|(name, _)| is_needed(name)).map(create).collect();
         if may_create && !definitions.is_empty() {
             scripts.push(definitions);
         }
@@ -88,13 +99,17 @@ impl OptionalObjects {
                 logging::warn!(%error, "failed to create the optional functions or indexes of Gristmill");
             }
         }
-        self.check(database).await?;
+        let found = find(database).await?;
+        self.record(&found);
 
-        // Not a warning, which would make an upgrade from version 0.1.3 look like a problem.
-        if self.has_functions() && !self.has_load_function() {
+        // Not a warning, which would make an upgrade look like a problem.
+        let is_unusable = |name: &&str| !lists(&found, "executable", name) || is_outdated(&found, name);
+        let unusable = Vec::from_iter(names().filter(is_unusable));
+        if self.has_functions() && !unusable.is_empty() {
             logging::info!(
-                "first calls are slower than they could be: connect once as the owner of the schema, and grant EXECUTE \
-                 on the function gristmill_load_1"
+                "statements may be slower than they could be: connect once as the owner of the schema, and grant \
+                 EXECUTE on the functions {}",
+                unusable.join(", ")
             );
         }
         Ok(())
@@ -108,21 +123,17 @@ impl OptionalObjects {
         let found = find(database).await?;
         let schema: &str = found.get("schema");
         let member: &str = found.get("member");
-        let may_execute = |function: &Function| lists(&found, "executable", function);
-        let exists = |function: &Function| lists(&found, "functions", function);
-        let has_functions = BASIC.iter().all(may_execute);
-        self.has_functions.store(has_functions, Ordering::Relaxed);
-        self.has_load_function.store(may_execute(&LOAD_WITH_ROWS), Ordering::Relaxed);
-        self.has_indexes.store(missing(&found).next().is_none(), Ordering::Relaxed);
+        let exists = |name: &&str| lists(&found, "functions", name);
+        self.record(&found);
 
         let mut warnings = Vec::new();
-        if !BASIC.iter().all(exists) {
+        if !BASIC.iter().all(|(name, _)| exists(name)) {
             warnings.push(format!(
                 "commits are slower than they could be, because functions are missing in the schema {schema}: start \
                  one member of this version as a user that has CREATE on it"
             ));
-        } else if !has_functions {
-            let names: Vec<_> = all_functions().filter(exists).map(|(name, _)| format!("{schema}.{name}")).collect();
+        } else if !self.has_functions() {
+            let names: Vec<_> = names().filter(exists).map(|name| format!("{schema}.{name}")).collect();
             warnings.push(format!(
                 "commits are slower than they could be. As the owner, run: GRANT EXECUTE ON FUNCTION {} TO {member}",
                 names.join(", ")
@@ -144,21 +155,43 @@ impl OptionalObjects {
         }
         Ok(warnings)
     }
+
+    fn record(&self, found: &Row) {
+        let may_execute = |(name, _): &Function| lists(found, "executable", name);
+        self.has_functions.store(BASIC.iter().all(may_execute), Ordering::Relaxed);
+        self.has_load_function.store(may_execute(&LOAD_WITH_ROWS), Ordering::Relaxed);
+        self.has_indexes.store(missing(found).next().is_none(), Ordering::Relaxed);
+        self.planner.set_functions(found.get::<_, Option<_>>("executable").unwrap_or_default());
+    }
 }
 
 async fn find(database: &Arc<Database>) -> Result<Row, StorageError> {
-    let names = Vec::from_iter(all_functions().map(|(name, _)| name));
-    let mut rows = database.read(Scope::Local, FIND, vec![(Box::new(names), Type::TEXT_ARRAY)]).await?;
+    let values = vec![(Box::new(Vec::from_iter(names())) as _, Type::TEXT_ARRAY), text(REVISION)];
+    let mut rows = database.read(Scope::Local, FIND, values).await?;
     rows.pop().ok_or_else(|| StorageError::Failed("the database returned no result".into()))
 }
 
-fn all_functions() -> impl Iterator<Item = Function> {
+fn batch_functions() -> impl Iterator<Item = Function> {
     BASIC.into_iter().chain([LOAD_WITH_ROWS])
 }
 
+fn names() -> impl Iterator<Item = &'static str> {
+    batch_functions().map(|(name, _)| name).chain(queries::WITH_FUNCTION.map(|query| query.function))
+}
+
+/// Returns the name of each function, with its parameters and body.
+fn definitions() -> impl Iterator<Item = (&'static str, String)> {
+    let queries = queries::WITH_FUNCTION.map(|query| (query.function, query.definition()));
+    batch_functions().map(|(name, rest)| (name, rest.to_owned())).chain(queries)
+}
+
+fn is_outdated(found: &Row, name: &str) -> bool {
+    BASIC.iter().any(|(other, rest)| *other == name && rest.contains(REVISION)) && !lists(found, "revised", name)
+}
+
 /// Whether the array in a column has the name of the function.
-fn lists(found: &Row, column: &str, (name, _): &Function) -> bool {
-    found.get::<_, Option<Vec<&str>>>(column).is_some_and(|names| names.contains(name))
+fn lists(found: &Row, column: &str, name: &str) -> bool {
+    found.get::<_, Option<Vec<&str>>>(column).is_some_and(|names| names.contains(&name))
 }
 
 fn missing(found: &Row) -> impl Iterator<Item = &'static Index> {

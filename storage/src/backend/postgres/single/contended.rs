@@ -14,8 +14,10 @@ use crate::commit::Record;
 use crate::error::StorageError;
 use crate::sql::hex;
 
-/// A warning is the only sign that the wait for a synchronous standby was cancelled.
-const SETTINGS: &str = "SET LOCAL lock_timeout = '100ms'; SET LOCAL client_min_messages = warning";
+/// A warning is the only sign that the wait for a synchronous standby was cancelled. The statistics of a
+/// new cluster say that many records have the kind and the name of this one.
+const SETTINGS: &str =
+    "SET LOCAL lock_timeout = '100ms'; SET LOCAL client_min_messages = warning; SET LOCAL enable_seqscan = off";
 
 pub(super) async fn compare_and_set(
     grain: &ClusterIdentity,
