@@ -5,17 +5,20 @@
 //! the backend's queue short. The rest of the work waits here, where it has not run yet and costs the backend nothing.
 //!
 //! # Rules
-//! 1. **The window** is the number of permits that were returned in the last [`TARGET`], plus a floor. By Little's law
-//!    it grows while the latency is below that target, and shrinks while it is above. Members need not coordinate,
-//!    because they all measure the same backend. A burst may exceed the window if it cannot wait for that growth.
-//! 2. **Background work** has a shorter target, so a backlog adds little latency to calls. It may always hold as many
-//!    permits as calls do, so calls cannot starve it.
-//! 3. **Each kind and method has a queue.** A free permit goes to the class that holds fewer, and there to the queue
-//!    that holds the fewest. A queue gets between half and twice the permits that its own throughput justifies. Slow
-//!    SQL therefore neither blocks other methods nor uses their window.
-//! 4. **Work that is stuck does not count**, once later work of its queue has overtaken it. A queue that gets no permit
-//!    admits one probe in each [`PROBE_INTERVAL`]. So a locked row or a dead shard delays only its own grains.
-//! 5. **A call waits for as long as it can meet its deadline**, so bursts and failovers fail no call. Once a call
+//! 1. **The window** is the number of rows that were written in the last [`TARGET`], plus a floor. A permit takes as
+//!    many as the commits of its queue usually write. By Little's law the window grows while the latency is below the
+//!    target, and shrinks while it is above. Members need not coordinate, because they all measure the same backend. A
+//!    burst may exceed the window if it cannot wait for that growth.
+//! 2. **Latency is not queueing.** Each target is at least twice the [baseline], which is the latency without a queue.
+//!    So a slow disk, a slow standby or a distant database opens the window.
+//! 3. **Background work** has a shorter target, so a backlog adds little latency to calls. It may always write as many
+//!    rows as calls do, so calls cannot starve it.
+//! 4. **Each kind and method has a queue.** A free permit goes to the class that holds fewer rows, and there to the
+//!    queue that holds the fewest. A queue gets between half and twice the permits that its own throughput justifies.
+//!    Reads are limited by that throughput alone. Slow SQL therefore neither blocks other methods nor uses their window.
+//! 5. **Work that is stuck does not count**, once later work has overtaken it. A queue that gets no permit admits one
+//!    probe in each [`PROBE_INTERVAL`]. So a locked row or a dead shard delays only its own grains.
+//! 6. **A call waits for as long as it can meet its deadline**, so bursts and failovers fail no call. Once a call
 //!    cannot, its queue is overloaded: it serves new calls first, keeps few of them, and sheds the others at once.
 //!
 //! A method that awaits anything [suspends](Admission::suspend) its permit. An atomic call keeps its permit while it
@@ -25,13 +28,18 @@
 //!
 //! # Source
 //! The place of the queues follows the admission control of CockroachDB. The window follows Wei et al., "FAST TCP"
-//! (IEEE/ACM Transactions on Networking 14.6, 2006), with a fixed target in place of the base round-trip time. The
-//! short queue under overload follows Maurer, "Fail at Scale" (ACM Queue 13.8, 2015).
+//! (IEEE/ACM Transactions on Networking 14.6, 2006). The short queue under overload follows Maurer,
+//! "Fail at Scale" (ACM Queue 13.8, 2015).
 
+mod baseline;
 pub mod cpu;
+mod estimate;
+mod permits;
 mod queue;
+mod round;
 #[cfg(test)]
 mod tests;
+mod waiters;
 mod window;
 mod work;
 
@@ -39,16 +47,14 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use self::queue::{NEW_WORK, Queue, Waiter};
+use self::queue::Queue;
 pub use self::queue::{PROBE_INTERVAL, QueueReport};
+use self::waiters::{NEW_WORK, Waiter};
 pub use self::window::TARGET;
 use self::window::Window;
 pub use self::work::{Class, Deadline, Grant, MethodId, WaiterId, Work, WorkOutcome};
 use self::work::{Micros, QueueId, micros};
 use crate::time::Timestamp;
-
-/// The rounds of the queues advance at most this often.
-const ROUND_RESOLUTION: Micros = 50_000;
 
 /// A longer wait for a permit shows that the backend is the limit.
 const LONG_WAIT: Micros = 250_000;
@@ -75,8 +81,6 @@ pub struct Admission<T> {
     shed: VecDeque<T>,
     /// Increases with each input. It numbers the waiters.
     sequence: u64,
-    last_success: Option<Micros>,
-    rounds_advanced: Micros,
     overload: Option<Period>,
 }
 
@@ -94,7 +98,7 @@ pub enum Decision {
 /// The state of the controller, for operators.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
-    /// The number of permits.
+    /// The number of permits, if their commits have the size of those in flight.
     pub window: usize,
     /// For how long the backend has been the limit, if it is or recently was.
     pub overloaded_for: Option<Duration>,
@@ -119,8 +123,6 @@ impl<T> Default for Admission<T> {
             limited: 0,
             shed: VecDeque::new(),
             sequence: 0,
-            last_success: None,
-            rounds_advanced: 0,
             overload: None,
         }
     }
@@ -140,12 +142,14 @@ impl<T> Admission<T> {
         self.limited != 0 || !self.shed.is_empty()
     }
 
-    /// Ends the limits of queues that get no more work. It is due several times in each [`PROBE_INTERVAL`].
-    pub fn tick(&mut self, now: Timestamp) {
+    /// Updates the queues that get no input. It is due several times in each [`PROBE_INTERVAL`]. `wall_clock` is the time
+    /// since 1970.
+    pub fn tick(&mut self, now: Timestamp, wall_clock: Duration) {
         let now = self.advance(now);
+        self.window.baseline.align(wall_clock);
         let limited: Vec<_> = self.queues.iter().filter(|(_, queue)| queue.is_limited).map(|(id, _)| *id).collect();
         for id in limited {
-            self.update(now, id, |_, _| ());
+            self.update(now, id, |queue, window| queue.permits.release_stuck_rows(now, window));
         }
     }
 
@@ -161,7 +165,7 @@ impl<T> Admission<T> {
             return Decision::Granted(grant);
         }
         let now = self.advance(now);
-        if self.update_for(now, work, |queue, _| queue.sheds(now, work, behind)) {
+        if self.update_for(now, work, |queue, window| queue.sheds(now, work, behind, window)) {
             self.note_overload(now);
             return Decision::Shed;
         }
@@ -194,12 +198,11 @@ impl<T> Admission<T> {
     /// Returns a permit.
     pub fn finish(&mut self, now: Timestamp, grant: Grant, outcome: WorkOutcome) {
         let now = self.advance(now);
-        self.update(now, grant.queue, |queue, window| queue.finish(now, grant, outcome, window));
-        if outcome == WorkOutcome::Succeeded {
-            self.last_success = Some(now);
-            if grant.is_slow(now) {
-                self.advance_rounds(now, grant.latency(now));
-            }
+        let mut shed = VecDeque::new();
+        self.update(now, grant.queue, |queue, window| queue.finish(now, grant, outcome, window, &mut shed));
+        if !shed.is_empty() {
+            self.shed.append(&mut shed);
+            self.forget_if_served(grant.queue);
         }
     }
 
@@ -218,7 +221,7 @@ impl<T> Admission<T> {
     /// Stops counting a suspended permit. It does nothing after that has been resumed or released.
     pub fn release(&mut self, now: Timestamp, grant: Grant) {
         let now = self.advance(now);
-        self.update(now, grant.queue, |queue, window| queue.uncount(grant, window));
+        self.update(now, grant.queue, |queue, window| queue.permits.uncount(grant.number, window));
     }
 
     /// Counts a suspended permit again, because its work commits.
@@ -233,7 +236,7 @@ impl<T> Admission<T> {
         let now = self.advance(now);
         let id = WaiterId { queue: grant.queue, number: self.sequence };
         self.update(now, id.queue, |queue, window| {
-            queue.uncount(grant, window);
+            queue.permits.uncount(grant.number, window);
             queue.push(now, id.number, Waiter::suspended(now, waiter));
         })?;
         self.backlogged.insert(id.queue);
@@ -249,8 +252,10 @@ impl<T> Admission<T> {
         let id = self.next_queue(now)?;
         let (waiter, grant) = self.update(now, id, |queue, window| queue.pop(now, window))??;
         self.forget_if_served(id);
-        // In an outage, work waits too.
-        if now - waiter.since >= LONG_WAIT && self.last_success.is_some_and(|last| now - last < LONG_WAIT) {
+        // Work also waits in an outage, and while the window grows.
+        if now - waiter.since >= LONG_WAIT
+            && self.queues.get(&id).is_some_and(|queue| queue.lacks_capacity(now, &self.window))
+        {
             self.note_overload(now);
         }
         Some((waiter.notify, grant))
@@ -266,8 +271,11 @@ impl<T> Admission<T> {
     pub fn report(&mut self, now: Timestamp) -> Report {
         let now = self.advance(now);
         let overload = self.overload.filter(|overload| overload.is_reported(now));
+        let writing = || self.queues.values().map(|queue| &queue.permits).filter(|it| it.rows_in_flight > 0);
+        let rows: u32 = writing().map(|it| it.rows_in_flight).sum();
+        let permits: u32 = writing().map(|it| it.in_flight).sum();
         Report {
-            window: self.window.size(),
+            window: (self.window.size(now) * permits.max(1) as f32 / rows.max(1) as f32) as usize,
             overloaded_for: overload.map(|overload| Duration::from_micros(now - overload.first)),
             queues: self.queues.values().filter_map(|queue| queue.report(now, OVERLOAD_RETENTION)).collect(),
         }
@@ -277,29 +285,24 @@ impl<T> Admission<T> {
     #[inline]
     fn advance(&mut self, now: Timestamp) -> Micros {
         self.now = self.now.max(micros(now));
-        self.window.advance(self.now);
+        if self.window.baseline.advance(self.now, !self.backlogged.is_empty()) {
+            self.begin_drain(self.now);
+        }
         self.now
+    }
+
+    #[cold]
+    fn begin_drain(&mut self, now: Micros) {
+        if self.queues.values().any(|queue| queue.needs_drain(now, &self.window)) {
+            let permits = self.queues.values_mut().map(|queue| queue.join_drain(now, &self.window)).sum();
+            self.window.baseline.begin_drain(now, permits);
+        }
     }
 
     fn next_queue(&mut self, now: Micros) -> Option<QueueId> {
         let Self { backlogged, queues, window, .. } = self;
         let rank = |id: &QueueId| Some((queues.get_mut(id)?.rank(now, window)?, *id));
         backlogged.iter().filter_map(rank).min().map(|(_, id)| id)
-    }
-
-    /// A round begins and ends with a slow success. The window is then at its limit, so the throughput of a queue
-    /// predicts its waits. It would not during an outage, or while the window is still growing.
-    fn advance_rounds(&mut self, now: Micros, latency: Micros) {
-        if now - self.rounds_advanced < ROUND_RESOLUTION {
-            return;
-        }
-        self.rounds_advanced = now;
-        for (id, queue) in &mut self.queues {
-            queue.advance_round(now, latency, &mut self.shed);
-            if queue.waiting() == 0 {
-                self.backlogged.remove(id);
-            }
-        }
     }
 
     fn note_overload(&mut self, now: Micros) {

@@ -78,6 +78,7 @@ pub(crate) struct Running {
     pub(crate) is_local: bool,
     /// Set during a turn that would delay changes which need no backend. Its reads fail in a known outage.
     pub(crate) fails_in_outage: bool,
+    pub(crate) queries: Queries,
     /// The message of the last panic. Operators can see it, but callers cannot.
     pub(crate) panic: String,
     /// Set during a job.
@@ -115,6 +116,14 @@ pub(crate) enum EarlierCommits {
     Stored,
     /// A commit failed, which invalidates all turns that ran after it.
     Failed,
+}
+
+/// What admission control has decided about the SQL queries of a read, or of a change in memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Queries {
+    None,
+    Admitted,
+    Shed,
 }
 
 /// What the sender of a message waits for.
@@ -160,6 +169,7 @@ impl Running {
             is_read: false,
             is_local: false,
             fails_in_outage: false,
+            queries: Queries::None,
             panic: String::new(),
             job: None,
             job_depth: 0,
@@ -232,6 +242,22 @@ impl Running {
     #[inline]
     pub(crate) fn is_grain() -> bool {
         RUNNING.with_borrow(Option::is_some)
+    }
+
+    pub(crate) fn is_read() -> bool {
+        RUNNING.with_borrow(|running| running.as_ref().is_some_and(|running| running.is_read))
+    }
+
+    pub(crate) fn queries() -> Queries {
+        RUNNING.with_borrow(|running| running.as_ref().map_or(Queries::None, |running| running.queries))
+    }
+
+    pub(crate) fn set_queries(queries: Queries) {
+        RUNNING.with_borrow_mut(|running| {
+            if let Some(running) = running {
+                running.queries = queries;
+            }
+        });
     }
 
     /// The deadline of the call that the running grain is handling.

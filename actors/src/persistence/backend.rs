@@ -9,6 +9,7 @@ mod hops;
 mod member;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use gristmill_core::transaction::{CommitError, Rejection, TurnOutcome};
@@ -16,6 +17,7 @@ use gristmill_messages::{ActivationId, ClusterIdentity};
 use gristmill_storage::{Sql, StorageError};
 use tokio::time::{Instant, sleep};
 
+pub(super) use self::admission::rows_of;
 use self::footprint::Footprint;
 use crate::call::outcome::Outcome;
 use crate::call::{ErrorCode, GrainError, Reply};
@@ -35,6 +37,8 @@ pub(crate) struct GrainBackend {
     pub(super) activation: ActivationId,
     /// `None` if the member has no memory budget.
     footprint: Option<Box<Footprint>>,
+    /// The size of the latest commit, divided by the number of its admission permits.
+    rows_per_permit: AtomicUsize,
 }
 
 impl GrainBackend {
@@ -45,7 +49,7 @@ impl GrainBackend {
         activation: ActivationId,
     ) -> Self {
         let footprint = cluster.original_node().config.memory_budget.map(|_| Box::default());
-        Self { storage, cluster, grain, activation, footprint }
+        Self { storage, cluster, grain, activation, footprint, rows_per_permit: AtomicUsize::new(1) }
     }
 
     /// The node instance that hosts the activation.

@@ -13,7 +13,7 @@ pub(crate) async fn commit(node: &Node, storage: &Store, commit: &Commit) -> Res
     let permit = node.admission.acquire(Work::background(Work::NO_KIND, Work::UPKEEP), 0).await;
     let committed = storage.commit(commit).await;
     if let Some(permit) = permit {
-        permit.finish(committed.is_ok());
+        permit.finish_commit(committed.is_ok(), commit.rows.len());
     }
     committed
 }

@@ -1,49 +1,40 @@
-//! The permits and the waiters of one kind and method, and the shedding of its calls.
+//! The queue of one kind and method: when its work gets a permit, and when its calls are shed.
 //!
 //! | a queue is | from | until | effect |
 //! | --- | --- | --- | --- |
 //! | *limited* | it has waiters or no room, or is congested | none of these holds | work requests its permit first |
-//! | *congested* | a slow success while it is limited | 10 s later | no bursts, and suspended permits still count |
-//! | *overloaded* | a round in which a call would be late | 2.5 s after one that has shed | it keeps few waiters |
+//! | *congested* | a slow success while it is limited | 10 s later | suspended permits still count |
+//! | *saturated* | a [round](Round) that counts | two rounds later | it drains, and allows no bursts |
+//! | *overloaded* | a second one, if a call would be late | it is idle, or has not shed for 2.5 s | it keeps few waiters |
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::string::String;
-use core::mem::{replace, take};
+use core::mem::replace;
 use core::time::Duration;
 
-use super::window::{FLOOR, Returned, TARGET_MICROS, Window, target_of};
+use super::permits::Permits;
+use super::round::{Overload, Round};
+use super::waiters::{Next, Waiter, Waiters};
+use super::window::{TARGET_MICROS, Window, target_of};
 use super::work::{Class, Deadline, Grant, MethodId, Micros, QueueId, Work, WorkOutcome};
 
 /// A queue that has waited for this long gets a permit even if the window is full.
 pub const PROBE_INTERVAL: Duration = Duration::from_micros(PROBE_MICROS);
 const PROBE_MICROS: Micros = 250_000;
 
-/// An overloaded queue allows a wait of a tenth of the timeout, but at most this.
-const MAX_SHORT_WAIT: Micros = 250_000;
-
 /// Calls that cannot wait for the window to grow may exceed it, up to this number and within this time.
 const MAX_BURST: u32 = 512;
 const BURST_LENGTH: Micros = 25_000;
 
-/// Is added to the number of a waiter that has not run yet, so that suspended work precedes it.
-pub(super) const NEW_WORK: u64 = 1 << 63;
+/// A round that takes longer than this many targets has included a stall, or a time in which the backend was not the
+/// limit.
+const MAX_ROUND_TARGETS: Micros = 6;
 
-/// The throughput of a queue is measured in rounds of twice its target. A round that is longer than this has included
-/// a stall, or a time in which the backend was not the limit.
-const MAX_ROUND: Micros = 3_000_000;
-
-/// A queue is not overloaded until a call has waited for this fraction of the timeout. One slow round says little about
-/// a long timeout.
-const MIN_WAIT_DIVISOR: Micros = 10;
-
-/// A queue stays overloaded for this long after a round in which it was.
-const OVERLOAD_LIFETIME: Micros = 2_500_000;
+/// The time that a drain takes from the rounds.
+const DRAIN_TIME: Micros = 2_000_000;
 
 /// A queue counts as congested for this long after a slow success at its limit.
 const CONGESTION_LIFETIME: Micros = 10_000_000;
-
-/// Younger work is not stuck, even if it is overtaken. An atomic call may wait this long for its grains.
-const MIN_STUCK: Micros = 100_000;
 
 /// How long the suspended permit of background work still counts.
 const BACKGROUND_HOLD: Micros = 20_000;
@@ -55,70 +46,31 @@ pub(super) struct Queue<T> {
     pub(super) method_id: MethodId,
     class: Class,
     id: QueueId,
-    /// The grants from the oldest one that still counts. `None` for one that does not. The oldest is dropped when it
-    /// is overtaken, or at the latest when its operation times out.
-    grants: VecDeque<Option<Counted>>,
-    /// The number of the first of them.
-    first_grant: u64,
-    in_flight: u32,
+    pub(super) permits: Permits,
     /// The target of the latest request. Loads use it, because they do not know the deadlines of their callers.
     target: u32,
-    returned: Returned,
-    waiters: BTreeMap<u64, Waiter<T>>,
-    /// The calls that had waited for long when an overload began. They get the permits that newer calls leave.
-    stale: BTreeMap<u64, Waiter<T>>,
+    /// Whether that request was for a read.
+    is_read: bool,
+    waiters: Waiters<T>,
+    /// The time of the latest input.
+    advanced: Micros,
     /// When it last got a permit, or began to wait.
     served: Micros,
     /// When work last had to wait, or was shed.
     last_delay: Option<Micros>,
-    congested_until: Micros,
     /// It has set its bit in [`Admission::limited`](super::Admission::limited).
     pub(super) is_limited: bool,
+    congested_until: Micros,
+    saturated_until: Micros,
     round: Round,
     overload: Option<Overload>,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct Counted {
-    since: Micros,
-    is_read: bool,
-}
-
-#[derive(Debug)]
-pub(super) struct Waiter<T> {
-    pub(super) notify: T,
-    pub(super) since: Micros,
-    deadline: Option<Deadline>,
-    is_read: bool,
-    /// The number of messages behind it in its mailbox.
-    behind: usize,
-}
-
-/// What has happened in the current round of measurement.
-#[derive(Debug, Default)]
-struct Round {
-    began: Option<Micros>,
-    waiters_at_start: usize,
-    /// The requests that were granted.
-    admitted: u64,
-    has_shed: bool,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct Overload {
-    until: Micros,
-    max_waiters: usize,
-    /// The time that a call needs after it has got its permit.
-    latency: Micros,
-    /// The shortest timeout among the calls that would have missed their deadlines.
-    timeout: Micros,
 }
 
 /// The queue with the lowest rank gets the next permit.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
-    held_by_class: u32,
-    held_by_queue: u32,
+    rows_of_class: u32,
+    rows_of_queue: u32,
     served: Micros,
 }
 
@@ -134,27 +86,6 @@ pub struct QueueReport {
     pub is_shedding: bool,
 }
 
-impl<T> Waiter<T> {
-    pub(super) const fn new(now: Micros, work: &Work<'_>, behind: usize, notify: T) -> Self {
-        Self { notify, since: now, deadline: work.deadline, is_read: work.is_read, behind }
-    }
-
-    pub(super) const fn suspended(now: Micros, notify: T) -> Self {
-        Self { notify, since: now, deadline: None, is_read: false, behind: 0 }
-    }
-}
-
-impl Overload {
-    /// Activations share a queue, whatever their timeouts.
-    const fn affects(self, deadline: Deadline) -> bool {
-        deadline.timeout() / 4 <= self.timeout
-    }
-
-    fn short_wait(self) -> Micros {
-        (self.timeout / 10).clamp(1, MAX_SHORT_WAIT)
-    }
-}
-
 impl<T> Queue<T> {
     /// `first_grant` is higher than the number of any grant of an earlier queue.
     pub(super) fn new(work: &Work<'_>, first_grant: u64) -> Self {
@@ -164,17 +95,16 @@ impl<T> Queue<T> {
             method_id: work.id,
             class: work.class,
             id: work.queue(),
-            grants: VecDeque::new(),
-            first_grant,
-            in_flight: 0,
+            permits: Permits::new(work.class, first_grant),
             target: target_of(work.deadline),
-            returned: Returned::default(),
-            waiters: BTreeMap::new(),
-            stale: BTreeMap::new(),
+            is_read: work.is_read,
+            waiters: Waiters::new(),
+            advanced: 0,
             served: 0,
             last_delay: None,
-            congested_until: 0,
             is_limited: false,
+            congested_until: 0,
+            saturated_until: 0,
             round: Round::default(),
             overload: None,
         }
@@ -182,21 +112,25 @@ impl<T> Queue<T> {
 
     #[inline]
     pub(super) fn advance(&mut self, now: Micros) {
-        self.returned.advance(now);
+        let elapsed = now - replace(&mut self.advanced, now);
+        if self.waiting() > 0 {
+            self.round.waited += elapsed;
+        }
         if self.overload.take_if(|overload| overload.until <= now).is_some() {
-            self.waiters.append(&mut self.stale);
+            self.waiters.unmark_stale();
         }
     }
 
+    #[inline]
     pub(super) fn waiting(&self) -> usize {
-        self.waiters.len() + self.stale.len()
+        self.waiters.len()
     }
 
     /// The number of grains that it keeps in memory for background work.
     pub(super) fn backlog(&self) -> usize {
         match self.class {
             Class::Call | Class::Activation => 0,
-            Class::BackgroundActivation => self.waiting() + self.in_flight as usize,
+            Class::BackgroundActivation => self.waiting() + self.permits.in_flight as usize,
             Class::Background => self.waiting(),
         }
     }
@@ -205,16 +139,23 @@ impl<T> Queue<T> {
         self.overload.is_some_and(|overload| now < overload.until)
     }
 
+    /// Whether more capacity would shorten its waits. It would not if most of the latency is the baseline.
+    pub(super) fn lacks_capacity(&self, now: Micros, window: &Window) -> bool {
+        let is_queueing = self.is_read || window.baseline.is_mostly_queueing();
+        self.is_saturated(now) && self.round.is_saturated(now) && is_queueing
+    }
+
     pub(super) fn is_in_use(&self, now: Micros) -> bool {
-        self.is_limited || self.in_flight > 0 || now - self.served < CONGESTION_LIFETIME
+        self.is_limited || self.permits.in_flight > 0 || now - self.served < CONGESTION_LIFETIME
     }
 
     /// Grants a permit to new work, if that needs no wait.
     #[inline]
     pub(super) fn admit(&mut self, now: Micros, work: &Work<'_>, window: &mut Window) -> Option<Grant> {
         self.target = target_of(work.deadline);
-        let has_room = self.has_room(window) || self.allows_burst(now, work.deadline, window);
-        if !self.waiters.is_empty() || !has_room || self.is_too_late(now, work.deadline) {
+        self.is_read = work.is_read;
+        let has_room = self.has_room(now, window) || self.allows_burst(now, work.deadline, window);
+        if self.waiters.fresh().len() > 0 || !has_room || self.is_too_late(now, work.deadline) {
             return None;
         }
         self.round.admitted += 1;
@@ -224,16 +165,17 @@ impl<T> Queue<T> {
     /// Returns whether new work has to request its permit, if that has changed.
     #[inline]
     pub(super) fn update_limit(&mut self, now: Micros, window: &Window) -> Option<bool> {
-        let is_limited = self.waiting() > 0 || !self.has_room(window) || now < self.congested_until;
+        let is_limited = self.waiting() > 0 || self.is_congested(now) || !self.has_room(now, window);
         (replace(&mut self.is_limited, is_limited) != is_limited).then_some(is_limited)
     }
 
     /// `None` if this queue may not have the next permit.
     pub(super) fn rank(&mut self, now: Micros, window: &mut Window) -> Option<Rank> {
         self.advance(now);
-        let is_eligible = self.has_room(window) || now - self.served >= PROBE_MICROS;
-        let held_by_class = *window.held_by(self.class);
-        is_eligible.then_some(Rank { held_by_class, held_by_queue: self.in_flight, served: self.served })
+        let needs_probe = now - self.served >= PROBE_MICROS && self.permits.drain_has_room(now, window).is_none();
+        let is_eligible = needs_probe || self.has_room(now, window);
+        let rows_of_class = window.held_by(self.class).rows;
+        is_eligible.then_some(Rank { rows_of_class, rows_of_queue: self.permits.rows_in_flight, served: self.served })
     }
 
     /// Grants a permit to work that has begun. A read belongs to work that was admitted before.
@@ -252,16 +194,17 @@ impl<T> Queue<T> {
     }
 
     pub(super) fn remove(&mut self, number: u64) -> Option<T> {
-        self.waiters.remove(&number).or_else(|| self.stale.remove(&number)).map(|waiter| waiter.notify)
+        self.waiters.remove(number).map(|waiter| waiter.notify)
     }
 
     /// Takes the next waiter. It gets no permit if it is shed.
     pub(super) fn pop(&mut self, now: Micros, window: &mut Window) -> Option<(Waiter<T>, Option<Grant>)> {
-        // The oldest waiters are the most likely to get stuck like the work before them.
-        let is_probe = !self.has_room(window);
-        let next =
-            if is_probe || self.class == Class::Activation { self.pop_newest() } else { self.waiters.pop_first() };
-        let (_, waiter) = next.or_else(|| self.stale.pop_first())?;
+        let next = match self.class {
+            _ if !self.has_room(now, window) => Next::Probe,
+            Class::Activation => Next::Newest,
+            _ => Next::Oldest,
+        };
+        let waiter = self.waiters.pop(next)?;
         self.last_delay = Some(now);
         if self.is_too_late(now, waiter.deadline) {
             return Some((waiter, None));
@@ -273,183 +216,193 @@ impl<T> Queue<T> {
 
     /// Sheds a call that would have to wait, unless there is a place for it. The calls of a hot grain wait
     /// in its mailbox, so there the age of the first one decides.
-    pub(super) fn sheds(&mut self, now: Micros, work: &Work<'_>, behind: usize) -> bool {
+    pub(super) fn sheds(&mut self, now: Micros, work: &Work<'_>, behind: usize, window: &mut Window) -> bool {
         let Some((overload, deadline)) = self.overload.zip(work.deadline) else { return false };
         let has_waited = behind > 0 && now.saturating_sub(deadline.begin) > overload.short_wait();
-        let has_no_place = overload.affects(deadline) && (has_waited || self.is_full(now, overload));
-        let sheds = has_no_place || self.is_too_late(now, work.deadline);
+        let has_no_place = overload.affects(deadline) && (has_waited || self.is_full(now, overload, window));
+        let sheds = has_no_place || overload.is_too_late(now, deadline);
         if sheds {
-            self.round.has_shed = true;
+            self.round.shed += 1;
             self.last_delay = Some(now);
         }
         sheds
     }
 
+    /// Adds the waiters that it sheds to `shed`.
     #[inline]
-    pub(super) fn finish(&mut self, now: Micros, grant: Grant, outcome: WorkOutcome, window: &mut Window) {
-        self.uncount(grant, window);
-        self.returned.permits += window.record(now, grant, self.class, outcome);
-        if outcome == WorkOutcome::Succeeded {
-            self.uncount_overtaken(now, grant, window);
-            if self.is_limited && grant.is_slow(now) {
-                self.congested_until = now + CONGESTION_LIFETIME;
-            }
+    pub(super) fn finish(
+        &mut self,
+        now: Micros,
+        grant: Grant,
+        outcome: WorkOutcome,
+        window: &mut Window,
+        shed: &mut VecDeque<T>,
+    ) {
+        self.permits.finish(now, grant, outcome, window);
+        if outcome == WorkOutcome::Other {
+            return;
+        }
+        if self.permits.in_flight == 0 && self.waiting() == 0 {
+            self.overload = None;
+        }
+        if !self.permits.is_slow(now, grant, window) {
+            self.round.slow -= 1;
+            return;
+        }
+        self.round.slow += 1;
+        if self.is_limited {
+            self.congested_until = now + CONGESTION_LIFETIME;
+        }
+        if self.permits.drain_has_room(now, window).is_none() {
+            self.advance_round(now, grant.latency(now), window, shed);
         }
     }
 
     /// How long a suspended permit still counts.
-    pub(super) fn hold_time(&self, now: Micros) -> Micros {
+    pub(super) const fn hold_time(&self, now: Micros) -> Micros {
         match self.class {
             Class::Background => BACKGROUND_HOLD,
-            _ if now < self.congested_until => TARGET_MICROS / 2,
+            _ if self.is_congested(now) => TARGET_MICROS / 2,
             _ => 0,
         }
     }
 
     /// The latency of the new grant includes the time for which the suspended one has counted.
     pub(super) fn resume(&mut self, now: Micros, grant: Grant, window: &mut Window) -> Grant {
-        self.uncount(grant, window);
+        self.permits.uncount(grant.number, window);
         let began = now - grant.latency(now).min(self.hold_time(now));
         Grant { began, target: grant.target, ..self.add(now, None, grant.is_read, window) }
     }
 
-    #[inline]
-    pub(super) fn uncount(&mut self, grant: Grant, window: &mut Window) {
-        if let Some(position) = grant.number.checked_sub(self.first_grant) {
-            self.uncount_at(position as usize, window);
-        }
+    /// Whether its commits may be hiding the baseline. Background work often waits in several queues by turns, so none
+    /// of them has to be saturated. Beside a flood, its drain would show nothing.
+    pub(super) fn needs_drain(&self, now: Micros, window: &Window) -> bool {
+        let causes_queue = if self.class == Class::Background {
+            let has_backlog = self.is_saturated(now) || self.is_congested(now) && self.waiting() > 0;
+            has_backlog && !window.baseline.is_saturated(Class::Call)
+        } else {
+            self.is_saturated(now)
+        };
+        causes_queue && self.permits.has_committed
     }
 
-    /// `latency` is that of a slow success of any queue.
-    pub(super) fn advance_round(&mut self, now: Micros, latency: Micros, shed: &mut VecDeque<T>) {
-        match self.round.began.map(|began| now - began) {
-            Some(length) if length < 2 * Micros::from(self.target) => return,
-            Some(length) if length <= MAX_ROUND => self.end_round(now, length, latency, shed),
-            _ => {}
+    /// Decides whether it takes part in a drain. Returns the permits that then have to return.
+    pub(super) fn join_drain(&mut self, now: Micros, window: &Window) -> u32 {
+        // Its waiters would take the permits that the others return.
+        let has_backlog = self.waiting() > 0 && window.baseline.is_saturated(Class::Call);
+        let causes_load = self.class == Class::Background || has_backlog || self.is_saturated(now);
+        let drains = causes_load && self.permits.has_committed;
+        if drains {
+            self.suspend_rounds(now);
         }
-        self.round = Round { began: Some(now), waiters_at_start: self.waiting(), ..Round::default() };
-    }
-
-    /// Decides from the throughput of a round whether the queue is overloaded.
-    fn end_round(&mut self, now: Micros, length: Micros, latency: Micros, shed: &mut VecDeque<T>) {
-        let admitted = self.round.admitted.max(1);
-        let latency = latency.min(2 * TARGET_MICROS);
-        let time_for = |calls: usize| calls as Micros * length / admitted + latency;
-        let ongoing = self.overload.filter(|_| self.round.has_shed).map(|overload| overload.timeout);
-        let Some(timeout) = ongoing.or_else(|| self.missed_timeout(now, time_for)) else { return };
-        let mut overload = Overload { until: now + OVERLOAD_LIFETIME, max_waiters: 0, latency, timeout };
-        overload.max_waiters = (admitted * overload.short_wait()).div_ceil(length) as usize;
-        self.overload = Some(overload);
-
-        if ongoing.is_some() {
-            // Newer calls leave no permits.
-            shed.extend(take(&mut self.stale).into_values().map(|waiter| waiter.notify));
-        }
-        if ongoing.is_none() || self.class == Class::Activation {
-            let is_stale = |_: &u64, waiter: &mut Waiter<T>| {
-                waiter.deadline.is_some_and(|it| overload.affects(it)) && now - waiter.since > overload.short_wait()
-            };
-            self.stale.extend(self.waiters.extract_if(.., is_stale));
-        }
+        self.permits.set_drains(drains)
     }
 
     /// `None` if it holds no permit, and has delayed no work within `retention`.
     pub(super) fn report(&self, now: Micros, retention: Micros) -> Option<QueueReport> {
-        let is_relevant = self.in_flight > 0 || self.last_delay.is_some_and(|last| now - last < retention);
+        let is_relevant = self.permits.in_flight > 0 || self.last_delay.is_some_and(|last| now - last < retention);
         is_relevant.then(|| QueueReport {
             kind: self.kind.clone(),
             method: self.method.clone(),
             class: self.class,
-            in_flight: self.in_flight as usize,
+            in_flight: self.permits.in_flight as usize,
             waiting: self.waiting(),
             is_shedding: self.is_overloaded(now),
         })
     }
 
-    /// The shortest timeout that a call will miss, or would at the end of the next round if the queue keeps growing.
-    fn missed_timeout(&self, now: Micros, time_for: impl Fn(usize) -> Micros) -> Option<Micros> {
-        // Without waiters, the throughput was that of the callers, and not that of the backend.
-        if self.class == Class::Background || self.round.waiters_at_start == 0 {
-            return None;
+    const fn is_congested(&self, now: Micros) -> bool {
+        now < self.congested_until
+    }
+
+    const fn is_saturated(&self, now: Micros) -> bool {
+        now < self.saturated_until
+    }
+
+    /// A round with a drain would show too little throughput.
+    fn suspend_rounds(&mut self, now: Micros) {
+        self.round = Round::default();
+        if self.is_saturated(now) {
+            self.saturated_until += DRAIN_TIME;
         }
-        let calls = || self.stale.values().chain(self.waiters.values()).filter(|waiter| waiter.deadline.is_some());
-        let growth = self.waiting().saturating_sub(self.round.waiters_at_start).min(calls().count());
-        let total = time_for(growth + calls().map(|waiter| 1 + waiter.behind).sum::<usize>());
-        let deadlines = calls().filter_map(|waiter| waiter.deadline).enumerate();
-        let missed = deadlines.filter(|(ahead, it)| now + time_for(*ahead) > it.end || total > it.timeout());
-        let longest_wait = calls().filter_map(|waiter| waiter.deadline).map(|it| now.saturating_sub(it.begin)).max()?;
-        let timeout = missed.map(|(_, deadline)| deadline.timeout()).min()?;
-        (longest_wait >= timeout / MIN_WAIT_DIVISOR).then_some(timeout)
+        if let Some(overload) = &mut self.overload {
+            overload.until += DRAIN_TIME;
+        }
     }
 
-    /// Old activations do not count, because a new one passes them.
-    fn is_full(&self, now: Micros, overload: Overload) -> bool {
-        let is_recent = |waiter: &Waiter<T>| now - waiter.since <= overload.short_wait();
-        let are_recent = || self.waiters.values().rev().take(overload.max_waiters).all(is_recent);
-        self.waiters.len() >= overload.max_waiters && (self.class != Class::Activation || are_recent())
+    /// `latency` is that of a slow success.
+    #[cold]
+    fn advance_round(&mut self, now: Micros, latency: Micros, window: &mut Window, shed: &mut VecDeque<T>) {
+        let target = self.permits.target(self.target.into(), self.is_read, window);
+        let length = self.round.length(now);
+        if self.round.has_begun() && length < target + target.min(TARGET_MICROS) {
+            return;
+        }
+        let long_target = target.max(TARGET_MICROS);
+        if length <= MAX_ROUND_TARGETS * long_target && self.round.is_saturated(now) {
+            let is_burst = self.class != Class::Background && self.round.has_caught_up(self.waiting());
+            // Loads delay commits too, whereas queries have connections of their own.
+            if (self.permits.has_committed || self.class == Class::Activation) && !is_burst {
+                window.baseline.note_saturation(self.class);
+            }
+            if self.class != Class::Background && (self.is_saturated(now) || self.overload.is_some()) {
+                self.decide_overload(now, latency.min(2 * long_target), shed);
+            }
+            self.saturated_until = now + 2 * length;
+        }
+        self.round = Round::begin(now, self.waiting());
     }
 
-    fn pop_newest(&mut self) -> Option<(u64, Waiter<T>)> {
-        let (&number, _) = self.waiters.range(..NEW_WORK).next_back().or_else(|| self.waiters.last_key_value())?;
-        self.waiters.remove_entry(&number)
+    fn decide_overload(&mut self, now: Micros, latency: Micros, shed: &mut VecDeque<T>) {
+        let ongoing = self.overload.filter(|_| self.round.has_shed()).map(|overload| overload.timeout);
+        let Some(timeout) = ongoing.or_else(|| self.round.missed_timeout(now, latency, &self.waiters)) else { return };
+        let overload = self.round.overload(now, latency, timeout);
+        self.overload = Some(overload);
+
+        if ongoing.is_some() {
+            // Newer calls leave no permits.
+            shed.extend(self.waiters.take_stale());
+        }
+        if ongoing.is_none() || self.class == Class::Activation {
+            self.waiters.mark_stale(|waiter| {
+                waiter.deadline.is_some_and(|it| overload.affects(it)) && overload.has_waited_long(now, waiter)
+            });
+        }
+    }
+
+    /// A queue that has less than its share keeps enough waiters to get it. Old activations do not count, because a new
+    /// one passes them.
+    fn is_full(&self, now: Micros, overload: Overload, window: &mut Window) -> bool {
+        let share = if self.is_read { 0 } else { self.permits.unused_share(now, window) };
+        let newest = || self.waiters.fresh().rev().take(overload.max_waiters);
+        let are_recent = || !newest().any(|waiter| overload.has_waited_long(now, waiter));
+        self.waiters.fresh().len() >= overload.max_waiters.max(share)
+            && (self.class != Class::Activation || are_recent())
     }
 
     fn allows_burst(&self, now: Micros, deadline: Option<Deadline>, window: &Window) -> bool {
-        let has_just_begun = matches!(self.grants.front(), Some(Some(oldest)) if now - oldest.since < BURST_LENGTH);
+        let has_just_begun = self.permits.oldest_since().is_some_and(|since| now - since < BURST_LENGTH);
         let is_urgent = self.class != Class::Background && deadline.is_some_and(|it| window.grows_too_slowly_for(it));
-        is_urgent && has_just_begun && self.in_flight < MAX_BURST && now >= self.congested_until
+        is_urgent && has_just_begun && self.permits.in_flight < MAX_BURST && !self.is_saturated(now)
     }
 
     #[inline]
-    fn has_room(&self, window: &Window) -> bool {
-        let in_flight = self.in_flight as f32;
-        let own = self.returned.permits;
-        let is_guaranteed = in_flight <= own * window.scale(self.class) / 2.0;
-        is_guaranteed || in_flight < FLOOR as f32 + 2.0 * own && window.has_room(self.class)
+    fn has_room(&self, now: Micros, window: &Window) -> bool {
+        self.permits.has_room(now, self.is_read, window)
     }
 
-    /// Whether an overloaded queue could not answer a call in time. A call that has just arrived gets its chance.
     #[inline]
     fn is_too_late(&self, now: Micros, deadline: Option<Deadline>) -> bool {
-        let Some((overload, deadline)) = self.overload.zip(deadline) else { return false };
-        let with_margin = overload.latency * 3 / 2;
-        let most_of_timeout = deadline.timeout() - deadline.timeout() / 4;
-        now + with_margin.min(most_of_timeout) > deadline.end
+        self.overload.zip(deadline).is_some_and(|(overload, deadline)| overload.is_too_late(now, deadline))
     }
 
     #[inline]
     fn add(&mut self, now: Micros, deadline: Option<Deadline>, is_read: bool, window: &mut Window) -> Grant {
-        let number = self.first_grant + self.grants.len() as u64;
-        self.grants.push_back(Some(Counted { since: now, is_read }));
-        self.in_flight += 1;
+        let number = self.permits.add(now, is_read, window);
         self.served = now;
-        *window.held_by(self.class) += 1;
-        let is_baseline = window.is_baseline();
         let may_delay_commit = self.class == Class::Background && deadline.is_none();
         let target = if deadline.is_some() { target_of(deadline) } else { self.target };
-        Grant { queue: self.id, number, began: now, target, is_read, is_baseline, may_delay_commit }
-    }
-
-    /// Work that has taken twice as long as a later success does not wait in the same queue of the backend.
-    #[inline]
-    fn uncount_overtaken(&mut self, now: Micros, later: Grant, window: &mut Window) {
-        while let Some(Some(oldest)) = self.grants.front()
-            && now - oldest.since > MIN_STUCK.max(2 * later.latency(now))
-            && (oldest.is_read || !later.is_read)
-        {
-            self.uncount_at(0, window);
-        }
-    }
-
-    #[inline]
-    fn uncount_at(&mut self, position: usize, window: &mut Window) {
-        if self.grants.get_mut(position).and_then(Option::take).is_none() {
-            return;
-        }
-        self.in_flight -= 1;
-        *window.held_by(self.class) -= 1;
-        while self.grants.pop_front_if(|grant| grant.is_none()).is_some() {
-            self.first_grant += 1;
-        }
+        let is_prompt = self.waiting() == 0 && !self.is_saturated(now);
+        Grant { queue: self.id, number, began: now, target, is_read, is_prompt, may_delay_commit }
     }
 }

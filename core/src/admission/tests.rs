@@ -1,3 +1,4 @@
+use alloc::vec;
 use alloc::vec::Vec;
 use core::hash::BuildHasher as _;
 use core::iter::from_fn;
@@ -8,6 +9,8 @@ use super::*;
 
 /// A waiter is the name of its method.
 type Controller = Admission<&'static str>;
+
+const ONE_ROW: WorkOutcome = WorkOutcome::Succeeded { rows: 1 };
 
 fn at(milliseconds: u64) -> Timestamp {
     Timestamp::from_millis(milliseconds)
@@ -54,7 +57,7 @@ impl Member {
             arrive(self);
             self.now += 10;
             if let Some((method, grant)) = self.backend.pop_front() {
-                self.controller.finish(at(self.now), grant, WorkOutcome::Succeeded);
+                self.controller.finish(at(self.now), grant, ONE_ROW);
                 self.completed.push(method);
             }
             while let Some((method, grant)) = self.controller.poll(at(self.now)) {
@@ -73,25 +76,31 @@ impl Member {
     }
 }
 
-/// The window after 20 round trips to a backend that completes any number of commits together.
-fn window_after_batches(class: Class, latency: impl Fn(usize) -> u64) -> usize {
+/// The largest of the last ten among `count` batches, for a backend that completes any number of commits together. A
+/// thousand always wait.
+fn window_after_batches(class: Class, count: usize, latency: impl Fn(usize) -> u64) -> usize {
     let mut controller = Controller::default();
     let mut now = 0;
-    let mut size = 0;
-    for _ in 0..20 {
-        let batch: Vec<_> = from_fn(|| controller.try_request(at(now), &work("add", class))).take(1_000).collect();
-        size = batch.len();
-        now += latency(size);
+    let mut sizes = vec![1_000];
+    for _ in 0..count {
+        let mut batch = Vec::from_iter(from_fn(|| controller.poll(at(now))?.1));
+        for _ in 0..sizes[sizes.len() - 1] {
+            if let Decision::Granted(grant) = controller.request(at(now), &work("add", class), 0, "add") {
+                batch.push(grant);
+            }
+        }
+        sizes.push(batch.len());
+        now += latency(batch.len());
         for grant in batch {
-            controller.finish(at(now), grant, WorkOutcome::Succeeded);
+            controller.finish(at(now), grant, ONE_ROW);
         }
     }
-    size
+    sizes.into_iter().rev().take(10).max().unwrap()
 }
 
 #[test]
 fn window_opens_for_a_distant_backend() {
-    assert_eq!([Class::Call, Class::Background].map(|class| window_after_batches(class, |_| 150)), [1_000; 2]);
+    assert_eq!([Class::Call, Class::Background].map(|class| window_after_batches(class, 20, |_| 150)), [1_000; 2]);
 }
 
 #[test]
@@ -100,7 +109,7 @@ fn window_follows_a_backend_that_becomes_distant() {
     let mut in_flight = VecDeque::new();
     for now in 0..8_000 {
         while let Some((_, grant)) = in_flight.pop_front_if(|(end, _)| *end <= now) {
-            controller.finish(at(now), grant, WorkOutcome::Succeeded);
+            controller.finish(at(now), grant, ONE_ROW);
         }
         let latency = if now < 2_000 { 2 } else { 100 };
         let grants = from_fn(|| controller.try_request(at(now), &work("add", Class::Call))).take(4);
@@ -109,9 +118,59 @@ fn window_follows_a_backend_that_becomes_distant() {
     assert_eq!(in_flight.len(), 400);
 }
 
+/// A backend that writes a row in each millisecond, in order, and then needs `delay`. Three calls arrive for each row.
+#[derive(Default)]
+struct Flood {
+    controller: Controller,
+    now: u64,
+    free_at: u64,
+    in_flight: BTreeMap<(u64, u64), Grant>,
+}
+
+impl Flood {
+    /// Returns the commits and their highest latency, both of the last 4 s.
+    fn run(&mut self, seconds: u64, delay: impl Fn(u64) -> u64) -> (usize, u64) {
+        let end = self.now + 1_000 * seconds;
+        let mut latencies = Vec::new();
+        while self.now < end {
+            self.now += 1;
+            let now = at(self.now);
+            while let Some(entry) = self.in_flight.first_entry().filter(|entry| entry.key().0 <= self.now) {
+                let grant = entry.remove();
+                self.controller.finish(now, grant, ONE_ROW);
+                latencies.extend((self.now > end - 4_000).then_some(self.now - grant.began / 1_000));
+            }
+            let work = call("add", self.now);
+            let requests = [(); 3].map(|()| self.controller.request(now, &work, 0, "add"));
+            let granted =
+                requests.into_iter().filter_map(|it| if let Decision::Granted(it) = it { Some(it) } else { None });
+            for grant in granted.chain(from_fn(|| self.controller.poll(now)).filter_map(|(_, grant)| grant)) {
+                self.free_at = self.free_at.max(self.now) + 1;
+                self.in_flight.insert((self.free_at + delay(self.now), self.free_at), grant);
+            }
+        }
+        (latencies.len(), latencies.into_iter().max().unwrap())
+    }
+}
+
+#[test]
+fn lasting_flood_does_not_raise_the_baseline() {
+    let (commits, latency) = Flood::default().run(60, |_| 0);
+    assert!(commits > 3_900 && latency < 600, "{commits} commits, {latency} ms");
+}
+
+#[test]
+fn baseline_follows_a_gradual_change_during_a_flood() {
+    let mut flood = Flood::default();
+    let (commits, _) = flood.run(40, |now| (now / 20).min(600));
+    assert!(commits > 1_500, "{commits}");
+    let (commits, latency) = flood.run(15, |_| 0);
+    assert!(commits > 3_900 && latency < 600, "{commits} commits, {latency} ms");
+}
+
 #[test]
 fn batches_that_grow_slower_do_not_open_the_window() {
-    let size = window_after_batches(Class::Call, |size| 10 * size as u64);
+    let size = window_after_batches(Class::Call, 60, |size| 10 * size as u64);
     assert!((50..100).contains(&size), "{size}");
 }
 
@@ -127,7 +186,7 @@ fn flood_keeps_the_backend_busy_and_both_queues_short() {
 
     member.run(2_000, |_| {});
     assert_eq!(member.report(), Report { window: 16, overloaded_for: None, queues: Vec::new() });
-    member.controller.tick(at(member.now));
+    member.controller.tick(at(member.now), Duration::ZERO);
     assert!(!member.controller.is_limiting());
 }
 
@@ -193,7 +252,7 @@ fn slow_method_neither_blocks_others_nor_takes_their_window() {
     assert_eq!(fill(&mut controller, 0, &call("slow", 0)).len(), 16);
     for now in 0..100 {
         let grant = controller.try_request(at(now), &call("fast", now)).unwrap();
-        controller.finish(at(now + 1), grant, WorkOutcome::Succeeded);
+        controller.finish(at(now + 1), grant, ONE_ROW);
     }
     assert_eq!(fill(&mut controller, 100, &call("slow", 100)), []);
     assert_eq!(controller.limited(), call("slow", 0).id.bit());
@@ -208,9 +267,40 @@ fn probe_that_overtakes_stuck_work_reopens_the_queue() {
     }
     assert_eq!(controller.poll(at(249)), None);
     let Some(("newer", Some(probe))) = controller.poll(at(250)) else { panic!("the newest waiter is no probe") };
-    controller.finish(at(251), probe, WorkOutcome::Succeeded);
+    controller.finish(at(251), probe, ONE_ROW);
     assert!(matches!(controller.poll(at(251)), Some(("older", Some(_)))));
     assert_eq!(fill(&mut controller, 251, &call("add", 251)).len(), stuck.len());
+}
+
+#[test]
+fn probes_pass_stuck_work_that_keeps_arriving() {
+    let mut controller = Controller::default();
+    fill(&mut controller, 0, &call("add", 0));
+    for waiter in ["stuck", "healthy", "healthy", "stuck", "stuck"] {
+        controller.request(at(0), &call("add", 0), 0, waiter);
+    }
+    let probes = [250, 500].map(|now| controller.poll(at(now)).unwrap().0);
+    assert_eq!(probes, ["stuck", "healthy"]);
+}
+
+#[test]
+fn stuck_method_does_not_fill_the_window() {
+    let mut controller = Controller::default();
+    fill(&mut controller, 0, &call("stuck", 0));
+    let [grant] = fill(&mut controller, 600, &call("add", 600))[..] else { panic!("the window is not full") };
+    controller.finish(at(601), grant, ONE_ROW);
+    controller.tick(at(601), Duration::ZERO);
+    assert!(fill(&mut controller, 601, &call("add", 601)).len() >= 16);
+}
+
+#[test]
+fn change_in_memory_passes_stalled_commits() {
+    let mut controller = Controller::default();
+    fill(&mut controller, 0, &call("visit", 0));
+    controller.request(at(300), &call("visit", 300), 0, "in memory");
+    let (_, probe) = controller.poll(at(550)).unwrap();
+    controller.finish(at(550), probe.unwrap(), WorkOutcome::Other);
+    assert_eq!(controller.limited(), 0);
 }
 
 #[test]
@@ -218,7 +308,7 @@ fn only_calls_that_cannot_wait_for_the_window_may_burst() {
     let burst_after = |latency| {
         let mut controller = Controller::default();
         let grant = controller.force(at(0), &call("add", 0));
-        controller.finish(at(latency), grant, WorkOutcome::Succeeded);
+        controller.finish(at(latency), grant, ONE_ROW);
         fill(&mut controller, latency, &call("add", latency)).len()
     };
     assert_eq!([10, 300].map(burst_after), [17, 512]);
@@ -255,7 +345,7 @@ fn fast_read_does_not_overtake_commits() {
     let mut controller = Controller::default();
     let commits = fill(&mut controller, 0, &call("add", 0));
     let read = controller.force(at(200), &Work { is_read: true, ..call("add", 100) });
-    controller.finish(at(201), read, WorkOutcome::Succeeded);
+    controller.finish(at(201), read, ONE_ROW);
     assert_eq!(controller.report(at(201)).queues[0].in_flight, commits.len());
 }
 
@@ -270,7 +360,7 @@ fn suspended_permit_counts_again_for_its_commit() {
     let resumed = controller.resume(at(10), grant);
     controller.release(at(10), grant);
     assert_eq!(in_flight(&mut controller), Some(1));
-    controller.finish(at(10), resumed, WorkOutcome::Succeeded);
+    controller.finish(at(10), resumed, ONE_ROW);
     assert_eq!(in_flight(&mut controller), None);
 }
 
@@ -320,7 +410,7 @@ impl Ledger {
             }
             5..=7 => {
                 let Some(grant) = self.held.remove(choice) else { return };
-                self.controller.finish(now, grant, WorkOutcome::Succeeded);
+                self.controller.finish(now, grant, ONE_ROW);
             }
             _ => match self.controller.request(now, &work, choice / 4, number) {
                 Decision::Granted(grant) => self.held.push_back(grant),
@@ -355,10 +445,10 @@ proptest! {
         }
 
         prop_assert!(ledger.waiting.is_empty());
-        ledger.controller.tick(at(ledger.now + 60_000));
+        ledger.controller.tick(at(ledger.now + 60_000), Duration::ZERO);
         prop_assert!(!ledger.controller.is_limiting());
         for class in [Class::Call, Class::Activation, Class::Background] {
-            prop_assert_eq!(*ledger.controller.window.held_by(class), 0);
+            prop_assert_eq!(*ledger.controller.window.held_by(class), window::Held::default());
         }
     }
 }

@@ -1,87 +1,74 @@
-//! The number of permits, and their division between calls and background work.
+//! The rows that a member may have in flight, and their division between calls and background work.
 
 use core::time::Duration;
 
-use super::work::{Class, Deadline, Grant, Micros, WorkOutcome};
+use super::baseline::Baseline;
+use super::estimate::Throughput;
+use super::work::{Class, Deadline, Micros};
 
-/// The latency at which the window stops growing. It is a tenth of the default timeout of a call, and well above the
-/// latency of a database on another continent.
+/// The latency at which the window stops growing, unless twice the baseline is more. It is a tenth of the default
+/// timeout of a call.
 pub const TARGET: Duration = Duration::from_micros(TARGET_MICROS);
 pub(super) const TARGET_MICROS: Micros = 500_000;
 
-/// The target of background work is twice the latency without it, but at least this.
-const MIN_BACKGROUND_TARGET: f32 = 50_000.0;
+/// The same for background work.
+const BACKGROUND_TARGET: Micros = 50_000;
 
-/// The permits of an idle member, and the part of them that background work may take.
-pub(super) const FLOOR: u32 = 16;
-const BACKGROUND_FLOOR: u32 = 8;
+/// No baseline raises a target beyond half of the default timeout.
+const MAX_TARGET: Micros = 2_500_000;
 
-/// Work without a commit earns a whole permit if it has held its own for the target divided by this. Fast reads then
-/// keep their own permits, but do not open the window for slow commits.
-const READ_GAIN: f32 = 8.0;
-
-/// The number of commits over which the baseline is averaged.
-const BASELINE_SAMPLES: f32 = 8.0;
+/// The rows of an idle member, and the permits of an idle queue.
+const FLOOR: u32 = 16;
 
 /// The window doubles with each round trip. A call whose timeout is shorter than this many cannot wait for that.
-const RAMP_UP_ROUND_TRIPS: f32 = 40.0;
+const RAMP_UP_ROUND_TRIPS: Micros = 40;
 
 /// A call may have to wait, and to load its grain before it commits. So its target is this fraction of its timeout.
 const TARGETS_PER_TIMEOUT: Micros = 4;
 
-/// The estimate of a throughput is decayed at most this often.
-const DECAY_INTERVAL: Micros = 5_000;
-
 #[derive(Debug, Default)]
 pub(super) struct Window {
-    returned: Returned,
-    calls: u32,
-    activations: u32,
-    background: u32,
-    /// The mean latency of commits while little else is in flight, in microseconds. It is 0 before the first.
-    baseline: f32,
+    pub(super) baseline: Baseline,
+    /// Both count the rows of all classes, each over its own target.
+    for_calls: Throughput,
+    for_background: Throughput,
+    calls: Held,
+    activations: Held,
+    background: Held,
 }
 
-/// The number of permits that were returned in the last [`TARGET`], as an exponential moving sum.
-#[derive(Debug, Default)]
-pub(super) struct Returned {
-    pub(super) permits: f32,
-    decayed: Micros,
+/// The commits that a class has in flight.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Held {
+    /// The number of queues that have any.
+    pub(super) queues: u32,
+    pub(super) rows: u32,
 }
 
 impl Window {
     #[inline]
-    pub(super) fn advance(&mut self, now: Micros) {
-        self.returned.advance(now);
-    }
-
-    pub(super) fn size(&self) -> usize {
-        FLOOR as usize + self.returned.permits as usize
+    pub(super) fn size(&self, now: Micros) -> f32 {
+        let target = self.target(Class::Call);
+        floor_for(target) + self.for_calls.returned_in(now, target)
     }
 
     #[inline]
-    pub(super) fn has_room(&self, class: Class) -> bool {
+    pub(super) fn has_room(&self, now: Micros, class: Class) -> bool {
+        let held = (self.calls.rows + self.activations.rows + self.background.rows) as f32;
         let is_within_share = || {
-            // The additional permit makes the shares of several members converge.
-            self.background < BACKGROUND_FLOOR.max(self.calls)
-                || (self.background as f32) < 1.0 + self.returned.permits * self.scale(class)
+            self.background.rows < self.calls.rows.max(FLOOR)
+                || held < self.for_background.returned_in(now, self.target(Class::Background))
         };
-        let is_full = (self.calls + self.activations + self.background) as f32 >= FLOOR as f32 + self.returned.permits;
-        !is_full && (class != Class::Background || is_within_share())
+        held < self.size(now) && (class != Class::Background || is_within_share())
     }
 
-    /// The target of a class, as a fraction of [`TARGET`].
     #[inline]
-    pub(super) fn scale(&self, class: Class) -> f32 {
-        match class {
-            Class::Call | Class::Activation | Class::BackgroundActivation => 1.0,
-            Class::Background => ((2.0 * self.baseline).max(MIN_BACKGROUND_TARGET) / TARGET_MICROS as f32).min(1.0),
-        }
+    pub(super) fn target(&self, class: Class) -> Micros {
+        raised(target_of_class(class), self.baseline.of(class))
     }
 
-    /// The number of permits that a class holds.
     #[inline]
-    pub(super) const fn held_by(&mut self, class: Class) -> &mut u32 {
+    pub(super) const fn held_by(&mut self, class: Class) -> &mut Held {
         match class {
             Class::Call => &mut self.calls,
             Class::Activation | Class::BackgroundActivation => &mut self.activations,
@@ -89,46 +76,38 @@ impl Window {
         }
     }
 
-    #[inline]
-    pub(super) const fn is_baseline(&self) -> bool {
-        self.background <= BACKGROUND_FLOOR && self.activations <= BACKGROUND_FLOOR
-    }
-
     /// Whether a burst of such calls would time out while the window grows.
     pub(super) fn grows_too_slowly_for(&self, deadline: Deadline) -> bool {
-        (deadline.timeout() as f32) < RAMP_UP_ROUND_TRIPS * self.baseline
+        deadline.timeout() < RAMP_UP_ROUND_TRIPS * self.baseline.of(Class::Call)
     }
 
-    /// Records the return of a permit. The result is the fraction of a permit that it has earned.
+    /// Records the rows that the return of a permit has earned.
     #[inline]
-    pub(super) fn record(&mut self, now: Micros, grant: Grant, class: Class, outcome: WorkOutcome) -> f32 {
-        let latency = u32::try_from(grant.latency(now)).unwrap_or(u32::MAX) as f32;
-        let target = grant.target as f32;
-        // The second factor is for a backend that completes the whole window in one batch. Without it, the window
-        // would grow at any latency.
-        let mut earned = (target / TARGET_MICROS as f32 * (target / latency)).min(1.0);
-        if outcome == WorkOutcome::Other || grant.is_read {
-            earned *= (READ_GAIN * latency / (target * self.scale(class))).min(1.0);
-        } else if grant.is_baseline || latency < self.baseline {
-            let samples = if self.baseline > 0.0 { BASELINE_SAMPLES } else { 1.0 };
-            self.baseline += (latency.min(target) - self.baseline) / samples;
-        }
-        self.returned.permits += earned;
-        earned
+    pub(super) fn record(&mut self, now: Micros, latency: Micros, rows: f32) {
+        self.for_calls.record(now, self.target(Class::Call), rows);
+        let target = self.target(Class::Background);
+        self.for_background.record(now, target, rows * (target as f32 / latency as f32).min(1.0));
     }
 }
 
-impl Returned {
-    #[inline]
-    pub(super) fn advance(&mut self, now: Micros) {
-        if now - self.decayed >= DECAY_INTERVAL {
-            self.permits *= libm::expf(-((now - self.decayed) as f32) / TARGET_MICROS as f32);
-            self.decayed = now;
-        }
-    }
+/// A target is at least twice the baseline, because fewer permits would make no commit much faster.
+#[inline]
+pub(super) fn raised(target: Micros, baseline: Micros) -> Micros {
+    (2 * baseline).clamp(target, MAX_TARGET)
 }
 
-/// The target for the latency of work, in microseconds. A call with a short timeout needs a shorter one.
+/// The floor grows with the target, so that it stands for the same throughput at any latency.
+#[inline]
+pub(super) fn floor_for(target: Micros) -> f32 {
+    FLOOR as f32 * target as f32 / TARGET_MICROS as f32
+}
+
+#[inline]
+pub(super) const fn target_of_class(class: Class) -> Micros {
+    if matches!(class, Class::Background) { BACKGROUND_TARGET } else { TARGET_MICROS }
+}
+
+/// A call with a short timeout needs a shorter target. In microseconds.
 #[inline]
 pub(super) fn target_of(deadline: Option<Deadline>) -> u32 {
     deadline.map_or(TARGET_MICROS, |deadline| (deadline.timeout() / TARGETS_PER_TIMEOUT).clamp(1, TARGET_MICROS)) as u32

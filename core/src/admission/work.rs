@@ -48,7 +48,10 @@ pub struct Deadline {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WorkOutcome {
     /// The backend has stored its commit, or has answered its read.
-    Succeeded,
+    Succeeded {
+        /// The size of that commit.
+        rows: u16,
+    },
     /// It has failed, or has needed no commit.
     Other,
 }
@@ -67,8 +70,8 @@ pub struct Grant {
     /// The target for its latency, in microseconds.
     pub(super) target: u32,
     pub(super) is_read: bool,
-    /// Few activations and little background work were in flight when it began.
-    pub(super) is_baseline: bool,
+    /// Its queue had no backlog when it began.
+    pub(super) is_prompt: bool,
     /// It is for background work without a deadline.
     pub may_delay_commit: bool,
 }
@@ -128,12 +131,6 @@ impl Grant {
     #[inline]
     pub(super) const fn latency(self, now: Micros) -> Micros {
         now - self.began
-    }
-
-    /// Whether its latency is so close to the target that the window has stopped growing.
-    #[inline]
-    pub(super) const fn is_slow(self, now: Micros) -> bool {
-        5 * self.latency(now) >= 4 * self.target as Micros
     }
 }
 

@@ -2,6 +2,8 @@
 //!
 //! An operation belongs to this module once it is sent, so it can be applied after its process has given up or crashed.
 
+mod model;
+
 use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +13,7 @@ use gristmill::generated::simulation::SYSTEM_KIND;
 use gristmill::storage::{GrainStorage, StorageError};
 use tokio::sync::oneshot;
 
+pub use self::model::{DatabaseModel, Operation};
 use super::history::{CommitOutcome, Entry, Event, SentCommit};
 use super::host::{Host, ProcessId};
 use super::queue::Queue;
@@ -34,6 +37,7 @@ pub(super) struct Database {
     grain_outage: Option<GrainOutage>,
     limit: CapacityLimit,
     random: Random,
+    pub(super) model: Option<Box<dyn DatabaseModel>>,
     pub(super) requests: Queue<Request>,
     pub(super) replies: Queue<Reply>,
 }
@@ -42,6 +46,7 @@ pub(super) struct Request {
     pub(super) process: ProcessId,
     /// Empty for a read. Only an atomic call has several.
     pub(super) commits: Vec<Arc<SentCommit>>,
+    pub(super) is_query: bool,
     pub(super) execute: Execute,
     /// `None` once the caller has been sent an error.
     pub(super) caller: Option<oneshot::Sender<Response>>,
@@ -99,6 +104,7 @@ impl Database {
             grain_outage: None,
             limit: CapacityLimit::default(),
             random,
+            model: None,
             requests: Queue::new(),
             replies: Queue::new(),
         }
@@ -170,6 +176,9 @@ impl Database {
                 self.interrupt(now, request, interruption, history);
             }
             Some(Condition::Slow | Condition::UnreliableCommits) | None => {
+                if let Some(model) = self.model.as_mut().filter(|_| !request.is_control_plane()) {
+                    return model.submit(now, Operation(request));
+                }
                 let latency = self.latency(now, &request);
                 let served = self.limit.enqueue(now, &request);
                 self.requests.push(served + latency, request);
@@ -185,11 +194,19 @@ impl Database {
         }
     }
 
+    pub(super) fn next_due(&self) -> Duration {
+        let model = self.model.as_ref().map_or(Duration::MAX, |model| model.next_due());
+        model.min(self.requests.next_due()).min(self.replies.next_due())
+    }
+
     /// Executes the requests that have reached the database.
     pub(super) fn execute_due(&mut self, now: Duration, backend: &dyn GrainStorage, history: &mut Vec<Entry>) {
+        while let Some(Operation(request)) = self.model.as_mut().and_then(|model| model.pop_served(now)) {
+            self.requests.push(now, request);
+        }
         while let Some(request) = self.requests.pop_due(now) {
             let latency = self.latency(now, &request);
-            let Request { process, commits, execute, caller } = request;
+            let Request { process, commits, execute, caller, .. } = request;
             let response = execute(backend);
             let caller = caller.filter(|caller| !caller.is_closed());
             for commit in commits {

@@ -271,8 +271,7 @@ impl<'a> Engine<'a> {
 
     fn advance(&mut self) {
         let mut state = self.shared.lock();
-        let database = state.database.requests.next_due().min(state.database.replies.next_due());
-        let event = database.min(state.network.arrivals.next_due()).min(state.faults.next_due());
+        let event = state.database.next_due().min(state.network.arrivals.next_due()).min(state.faults.next_due());
         self.now = event.min(self.next_timers).max(self.now + TICK);
         state.now = self.now;
     }
@@ -291,6 +290,7 @@ impl<'a> Engine<'a> {
         };
         // The test may have kept a clone of its `World`.
         state.backend = None;
+        state.database.model = None;
         drop(state);
 
         // A mock checks its expectations when the last kind that has it is dropped.

@@ -11,6 +11,7 @@ use tokio::sync::{Mutex, oneshot};
 pub use super::backup::Backup;
 use super::builder::WorldBuilder;
 pub use super::builder::{replay_if_asked, seeds_or};
+pub use super::database::{DatabaseModel, Operation};
 pub use super::engine::Run;
 pub use super::fault::{Action, Fault};
 use super::handle::World;
@@ -71,6 +72,9 @@ pub trait Internals {
 
     /// The backend, without latency or faults.
     fn database(&self) -> Option<Arc<dyn GrainStorage>>;
+
+    /// Gives the database a latency and a capacity, for the rest of the run.
+    fn set_database_model(&self, model: impl DatabaseModel + 'static);
 
     /// Copies the data of the database.
     fn backup(&self) -> Backup;
@@ -138,6 +142,10 @@ impl Internals for World {
 
     fn database(&self) -> Option<Arc<dyn GrainStorage>> {
         self.shared.lock().backend.clone()
+    }
+
+    fn set_database_model(&self, model: impl DatabaseModel + 'static) {
+        self.shared.lock().database.model = Some(Box::new(model));
     }
 
     fn backup(&self) -> Backup {

@@ -35,11 +35,21 @@ impl SimulatedStorage {
         commits: Vec<Arc<SentCommit>>,
         operation: impl FnOnce(&dyn GrainStorage) -> Result<T, StorageError> + Send + 'static,
     ) -> StorageFuture<'_, T> {
+        self.send(commits, false, operation)
+    }
+
+    fn send<T: Send + 'static>(
+        &self,
+        commits: Vec<Arc<SentCommit>>,
+        is_query: bool,
+        operation: impl FnOnce(&dyn GrainStorage) -> Result<T, StorageError> + Send + 'static,
+    ) -> StorageFuture<'_, T> {
         Box::pin(async move {
             let (caller, response) = oneshot::channel();
             self.shared.lock().submit(Request {
                 process: self.process,
                 commits,
+                is_query,
                 execute: Box::new(|backend| Ok(Box::new(operation(backend)?))),
                 caller: Some(caller),
             });
@@ -159,6 +169,6 @@ impl GrainStorage for SimulatedStorage {
 
     fn select<'a>(&'a self, sql: &'a Sql) -> StorageFuture<'a, Vec<SqlRow>> {
         let sql = sql.clone();
-        self.request(Vec::new(), move |backend| complete(backend.select(&sql)))
+        self.send(Vec::new(), true, move |backend| complete(backend.select(&sql)))
     }
 }

@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::call::Deadline;
+use crate::runtime::clock::since_1970;
 use crate::runtime::sync::lock;
 use crate::runtime::tasks::spawn_boxed_on;
 use crate::telemetry::statistics::{AdmissionReport, Statistics};
@@ -120,7 +121,7 @@ impl<'a> Work<'a> {
         Self { is_read: true, ..self }
     }
 
-    /// Separates the calls of a method that always commit from those that may only change memory.
+    /// Separates the work of a method that always needs the backend from its calls that may only change memory.
     pub(crate) const fn with_own_queue(self, has_own_queue: bool) -> Self {
         Self { has_own_queue, ..self }
     }
@@ -271,7 +272,7 @@ impl Admission {
             sleep(PROBE_INTERVAL / 4).await;
             let mut state = lock(&self.state);
             let now = self.at(Instant::now());
-            state.controller.tick(now);
+            state.controller.tick(now, since_1970());
             state.has_timer = state.controller.is_limiting();
             if !state.has_timer {
                 return self.publish(&state.controller);
@@ -282,11 +283,16 @@ impl Admission {
 }
 
 impl AdmissionPermit {
-    /// Returns the permit of work whose commit or read has ended.
+    /// Returns the permit of work whose read, or whose commit of one row, has ended.
+    pub(crate) fn finish(self, has_succeeded: bool) {
+        self.finish_commit(has_succeeded, 1);
+    }
+
+    /// Returns the permit of work whose commit has ended.
     #[inline]
-    pub(crate) fn finish(mut self, has_succeeded: bool) {
-        if has_succeeded && !self.is_suspended() {
-            self.state = PermitState::Held(WorkOutcome::Succeeded);
+    pub(crate) fn finish_commit(mut self, is_stored: bool, rows: usize) {
+        if is_stored && !self.is_suspended() {
+            self.state = PermitState::Held(WorkOutcome::Succeeded { rows: u16::try_from(rows).unwrap_or(u16::MAX) });
         }
     }
 

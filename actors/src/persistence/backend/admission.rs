@@ -1,13 +1,15 @@
-//! Names the work of an activation for the admission controller, and counts the reads that need no turn.
+//! Names the work of an activation for the admission controller, and admits its queries and loads.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use gristmill_core::request::Failure;
+use gristmill_core::transaction::Write;
 use gristmill_storage::{Sql, SqlRow, StorageError};
 
 use super::GrainBackend;
 use crate::call::storage_error::{after_activation, outage};
-use crate::call::{Envelope, Running, SHED};
+use crate::call::{Envelope, Queries, Running, SHED};
 use crate::node::{Admission, AdmissionPermit, Work};
 use crate::persistence::index_status::outdate_unknown;
 
@@ -34,9 +36,42 @@ impl GrainBackend {
         Failure::NotDelivered(SHED, cause)
     }
 
+    /// Notes the size of a commit for the permits that end with it.
+    #[inline]
+    pub(in crate::persistence) fn weigh_commit(&self, write: &Write<Sql>, permits: usize) {
+        self.rows_per_permit.store(rows_of(write).div_ceil(permits.max(1)), Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub(in crate::persistence) fn rows_per_permit(&self) -> usize {
+        self.rows_per_permit.load(Ordering::Relaxed)
+    }
+
+    /// Queries the user's tables for a call that has begun without a permit, because it might have needed none. Only
+    /// its first query waits, or that one could be wasted.
+    pub(crate) async fn query_when_admitted(&self, sql: &Sql) -> Result<Vec<SqlRow>, StorageError> {
+        if !Running::has_activated() {
+            return self.query(sql).await;
+        }
+        let method = Running::method().map(|running| running.method).unwrap_or_default();
+        let deadline = Running::caller_deadline();
+        let work = Work::call(&self.grain.kind, &method, deadline).read().with_own_queue(!Running::is_read());
+        let permit = if deadline.is_none() || Running::queries() == Queries::Admitted {
+            Some(self.admission().force_acquire(work))
+        } else {
+            self.admission().acquire(work, 0).await
+        };
+        Running::set_queries(if permit.is_some() { Queries::Admitted } else { Queries::Shed });
+        let shed = || StorageError::Unavailable("the queries of this method are overloaded: retry later".into());
+        self.select(sql, permit.ok_or_else(shed)?).await
+    }
+
     /// Queries the user's tables. If that is slow, further calls of the running method wait for a permit.
-    pub(crate) async fn query(&self, sql: &Sql) -> Result<Vec<SqlRow>, StorageError> {
-        let permit = self.count_running(|work| work.read());
+    pub(in crate::persistence) async fn query(&self, sql: &Sql) -> Result<Vec<SqlRow>, StorageError> {
+        self.select(sql, self.count_running(|work| work.read())).await
+    }
+
+    async fn select(&self, sql: &Sql, permit: AdmissionPermit) -> Result<Vec<SqlRow>, StorageError> {
         let rows = self.storage.select(sql).await;
         permit.finish(rows.is_ok());
         rows
@@ -70,4 +105,10 @@ impl GrainBackend {
         let _permit = (!node.checks.has_checked_indexes()).then(|| self.count_load());
         outdate_unknown(node, &self.storage).await
     }
+}
+
+/// The rows that a commit changes. A statement of the application counts as one.
+#[inline]
+pub(in crate::persistence) const fn rows_of(write: &Write<Sql>) -> usize {
+    write.state.is_some() as usize + write.rows.len() + write.statements.len()
 }

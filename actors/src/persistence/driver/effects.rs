@@ -74,7 +74,7 @@ impl Executor for Arc<Driver> {
                     },
                     Verdict::Confirmed,
                 ) => {
-                    permit.finish(true);
+                    permit.finish(true, self.backend.rows_per_permit());
                     self.backend.replier().answer_after(actions.publications, reply, deadline, answer);
                 }
                 Effect::Reply(caller, verdict) => caller.answer(verdict, &self.backend),

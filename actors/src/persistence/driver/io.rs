@@ -72,7 +72,7 @@ impl Driver {
                 if let Input::Committed(result) = &input
                     && let Some(permit) = permit.take()
                 {
-                    permit.finish(result.is_ok());
+                    permit.finish_commit(result.is_ok(), self.backend.rows_per_permit());
                 }
                 let has_read_schedule = matches!(input, Input::Scanned(Scan::Schedule, _));
                 next = None;
@@ -188,7 +188,12 @@ impl Driver {
 
     async fn commit(&self, write: &mut Write<Sql>) -> Result<Vec<Appended>, CommitError<StorageError>> {
         self.backend.record_size_after(write.state.as_ref());
-        let is_save = self.pipeline.lock().machine.is_saving();
+        let is_save = {
+            let machine = &self.pipeline.lock().machine;
+            let permits = machine.committing_for().filter(|waiter| waiter.permit.admission.is_some());
+            self.backend.weigh_commit(write, permits.count());
+            machine.is_saving()
+        };
         if is_save || self.is_movable || !write.statements.is_empty() {
             return Box::pin(self.commit_borrowed(take_commit(write), is_save)).await;
         }

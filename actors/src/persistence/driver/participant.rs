@@ -28,7 +28,7 @@ use crate::call::atomic::{AtomicCall, Probe, Visit, cancelled, is_refusal, nothi
 use crate::call::awaited::GrainMethod;
 use crate::call::storage_error::{after_activation, read_error};
 use crate::call::{Answered, Envelope, ErrorCode, GrainError, Reply, ReplyTo, Reserved, ReservedReply, Unanswered};
-use crate::persistence::backend::{GrainBackend, outcome_of_error};
+use crate::persistence::backend::{GrainBackend, outcome_of_error, rows_of};
 
 /// Takes a part through the pipeline of its grain, and passes the call on.
 #[derive(Clone, Copy)]
@@ -219,9 +219,11 @@ impl Participant<'_> {
         };
 
         let mode = call.mode();
+        // The first part holds the permit of the whole call. Each later one is taken to write its state.
+        let rows = write.as_deref().map_or(0, rows_of) + call.later_parts.len();
         call.results.push(result.data());
         let answer = Next::new(self.backend, self.pipeline, mode, message, caller).pass_on(call, write).await;
-        permit.finish(matches!(answer, Ok(Ok(_))));
+        permit.finish(matches!(answer, Ok(Ok(_))), rows);
         let answer = match answer {
             Ok(answer) => answer,
             Err(in_doubt) if mode.needs_fence() => {

@@ -40,9 +40,9 @@ impl TurnPermit {
     }
 
     #[inline]
-    pub(super) fn finish(self, is_stored: bool) {
+    pub(super) fn finish(self, is_stored: bool, rows: usize) {
         if let Some(admission) = self.admission {
-            admission.finish(is_stored);
+            admission.finish_commit(is_stored, rows);
         }
     }
 }

@@ -71,7 +71,7 @@ impl CommitWaiter {
     }
 
     pub(super) fn answer(self, verdict: Verdict<StorageError>, backend: &GrainBackend) {
-        self.permit.finish(matches!(verdict, Verdict::Confirmed));
+        self.permit.finish(matches!(verdict, Verdict::Confirmed), backend.rows_per_permit());
         match self.kind {
             WaiterKind::Call(reply, own) => reply.answer(result_of_call(own, verdict)),
             WaiterKind::OneWay(own) => {

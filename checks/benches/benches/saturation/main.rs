@@ -20,6 +20,7 @@
 //! | `situation: cpu 2x METHOD`, and `10x` | methods of 1 ms on one thread, and a fast database; occupies a core |
 //! | `situation: recovery` | atomic calls at twice their capacity for 3 s, and then at 0.7 times |
 //! | `situation: slow commits` | 30 atomic callers that share no grain, with commits of 150 ms |
+//! | `situation: slow standby` | 150 keyed changes per second, with commits of 1 s and no limit of the capacity |
 //! | `situation: beside jobs`, `beside topic`, `beside flush` | calls at 30 % of the capacity, beside background work |
 //! | `situation: behind backlog` | one durable call behind 1,000 of another kind |
 //! | `situation: waiting jobs` | 400 jobs that wait for `max_concurrent_jobs(4)` |
@@ -29,7 +30,7 @@
 //!
 //! | setting | meaning | default |
 //! | --- | --- | --- |
-//! | `LOOP_MS` | how long arrivals are counted | 7000 for the curve, otherwise 10000 to 25000 |
+//! | `LOOP_MS` | how long arrivals are counted | 7000 for the curve, otherwise 8000 to 60000 |
 //! | `GRAINS` | the number of active accounts | 10000 for the curve, otherwise 1000 |
 //! | `IN_FLIGHT` | the limit of calls in flight, which bounds the memory | 1000000 |
 //! | `POOL_WAIT_MS` | how long plain SQL waits for a connection | the deadline |

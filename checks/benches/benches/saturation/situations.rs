@@ -34,6 +34,7 @@ pub(crate) fn run() {
     }
     situation("recovery", calls::recovery);
     situation("slow commits", calls::slow_commits);
+    situation("slow standby", calls::slow_standby);
     situation("beside jobs", background::beside_jobs);
     situation("beside topic", background::beside_topic);
     situation("beside flush", background::beside_flush);

@@ -1,5 +1,7 @@
 //! The admin API of the test's client.
 
+use std::time::Duration;
+
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode, request};
@@ -10,7 +12,8 @@ use serde_json::Value;
 use tokio::time::sleep;
 use tower::ServiceExt as _;
 
-use crate::harness::{MINUTE, SECOND};
+const TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct AdminApi {
     world: World,
@@ -49,14 +52,14 @@ impl AdminApi {
 
     /// Polls a document until it meets a condition.
     pub(crate) async fn wait_for(&self, path: &str, condition: impl Fn(&Value) -> bool) -> Value {
-        let end = self.world.elapsed() + 2 * MINUTE;
+        let end = self.world.elapsed() + TIMEOUT;
         loop {
             let document = self.get(path).await;
             if condition(&document) {
                 return document;
             }
             assert!(self.world.elapsed() < end, "{path} is still {:#}", document.get("problems").unwrap_or(&document));
-            sleep(SECOND).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 

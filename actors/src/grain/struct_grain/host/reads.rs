@@ -24,7 +24,7 @@ use super::presence;
 use crate::call::outcome::Outcome;
 use crate::call::queued_read::{QueuedRead, Reads};
 use crate::call::trace::{Relation, Side};
-use crate::call::{Call, Envelope, ErrorCode, GrainError, Refused, Running};
+use crate::call::{Call, Envelope, ErrorCode, GrainError, Queries, Refused, Running};
 use crate::grain::stream::Outlet;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::context::abandoned;
@@ -114,14 +114,13 @@ impl Activation {
         let mut registration = None;
         let mut read = pin!(async {
             let view = &**self.view.wait().await;
-            self.admit_read(envelope).await?;
             let snapshot = self.driver.readable_snapshot().await.ok_or_else(Driver::stopping)?;
-            Ok(match method.shape {
+            match method.shape {
                 Shape::Stream => {
                     self.run(method, envelope, begun, Box::pin(self.open_stream(snapshot, method, envelope))).await
                 }
                 _ => self.run(method, envelope, begun, self.read(view, &snapshot, method, envelope)).await,
-            })
+            }
         });
 
         let deadline = envelope.origin.deadline.map_or_else(Instant::now, |deadline| deadline.end);
@@ -145,16 +144,6 @@ impl Activation {
             Poll::Ready(Err(self.failure(envelope, Instant::now()).unwrap_or_else(Driver::stopping)))
         })
         .await
-    }
-
-    /// Waits only if the SQL queries of this method fill its window. They have permits of their own.
-    async fn admit_read(&self, envelope: &Envelope) -> Result<(), Failure> {
-        let admission = self.driver.backend.admission();
-        let work = || self.driver.backend.work_of(envelope).read();
-        if admission.limits(work) && Box::pin(admission.acquire(work(), 0)).await.is_none() {
-            return Err(self.driver.backend.failure_of_shed_call());
-        }
-        Ok(())
     }
 
     fn count_if_timed_out(&self, envelope: &Envelope, begun: Instant, now: Instant) {
@@ -212,24 +201,30 @@ impl Activation {
         Ok(self.announce_record(opened))
     }
 
-    /// Runs the code of a method in the context of its call, and catches its panics.
+    /// Runs the code of a method in the context of its call, and catches its panics. If it fails after its query was
+    /// shed, the call counts as shed.
     async fn run(
         &self,
         method: &Method,
         envelope: &Envelope,
         since: Instant,
         code: impl Future<Output = Answer>,
-    ) -> Answer {
+    ) -> Result<Answer, Failure> {
         let begun = self.context.begin_call(since);
-        method.check_caller(|| envelope.origin.metadata.is_own())?;
+        if let Err(denial) = method.check_caller(|| envelope.origin.metadata.is_own()) {
+            return Ok(Err(denial));
+        }
         if self.is_missing_for(envelope) {
-            return Err(not_found());
+            return Ok(Err(not_found()));
         }
 
         let mut running = self.enter(envelope);
         let mut code = pin!(AssertUnwindSafe(code).catch_unwind());
         let ended = poll_fn(|cx| Running::run(&mut running, method.name, || code.as_mut().poll(cx))).await;
-        self.leave(envelope, begun, running, ended)
+        if matches!(ended, Ok(Err(_))) && running.as_ref().is_some_and(|running| running.queries == Queries::Shed) {
+            return Err(self.driver.backend.failure_of_shed_call());
+        }
+        Ok(self.leave(envelope, begun, running, ended))
     }
 
     /// Creates the context in which a read runs.

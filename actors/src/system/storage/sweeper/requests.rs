@@ -11,9 +11,9 @@ use gristmill_storage::{Commit, Order, StorageError};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::node::Work;
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
+use crate::persistence::cleanup;
 use crate::persistence::wakes::wake_swept;
 
 /// The number of large scans and commits in flight. More would take the connections and the memory of the grains.
@@ -79,13 +79,10 @@ impl<'a> RequestExecutor<'a> {
                 Request::Load(record) => self.storage.load(&record).await.map(Response::Loaded),
                 Request::Commit(Write { state, rows, .. }) => {
                     let _permit = self.large_operations.acquire().await;
-                    let work = Work::background(Work::NO_KIND, Work::UPKEEP);
-                    let admitted = self.cluster.original_node().admission.acquire(work, 0).await;
-                    let committed = self.storage.commit(&Commit::new(state, rows)).await;
-                    if let Some(permit) = admitted {
-                        permit.finish(committed.is_ok());
-                    }
-                    committed.map(|()| Response::Committed)
+                    let commit = Commit::new(state, rows);
+                    cleanup::commit(self.cluster.original_node(), self.storage, &commit)
+                        .await
+                        .map(|()| Response::Committed)
                 }
             };
             response = Some(self.response_to(result)?);

@@ -4,11 +4,11 @@ use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
 
 use gristmill::Kind;
-use gristmill_support::wait::Wait;
+use gristmill_support::wait::{Wait, eventually_ok};
 use tokio::time::sleep;
 
 use super::postgres::{self, Database};
-use super::worker::{NEWS, START, UPDATES, Worker, WorkerClient};
+use super::worker::{NEWS, UPDATES, Worker, WorkerClient};
 use crate::account::{AccountClient, Form};
 use crate::load::OpenLoop;
 use crate::member::{Member, prepare};
@@ -19,12 +19,20 @@ const CALLS_PER_SECOND: f64 = 30.0;
 const ROWS_PER_CALL: f64 = 2.0;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// An import starts the jobs with durable calls, while the calls are measured.
 pub(super) async fn beside_jobs(case: &str) {
+    const BATCH: i64 = 20;
     let (database, member) = postgres::start(Some(Kind::of::<Worker>())).await;
-    prepare(JOBS, |name| WorkerClient::new(&member.context, name).start_busy_job().once("start")).await;
     database.throttle().await;
-    START.set(()).unwrap();
-    call_beside(case, &database, member, JOBS * UPDATES).await;
+    let importer = WorkerClient::new(&member.context, -1);
+    let import = tokio::spawn(async move {
+        for first in (0..JOBS).step_by(BATCH as usize) {
+            let send = async || importer.import(first, BATCH).once(first.to_string()).await;
+            eventually_ok("a batch is imported", send).await;
+        }
+    });
+    call_beside(case, &database, member, JOBS * UPDATES, window(60_000)).await;
+    import.abort();
 }
 
 pub(super) async fn beside_topic(case: &str) {
@@ -34,7 +42,7 @@ pub(super) async fn beside_topic(case: &str) {
     database.wait_for_durable_calls().await;
     database.throttle().await;
     NEWS.publish(&member.context, &1).await.unwrap();
-    call_beside(case, &database, member, SUBSCRIBERS).await;
+    call_beside(case, &database, member, SUBSCRIBERS, window(18_000)).await;
 }
 
 pub(super) async fn beside_flush(case: &str) {
@@ -43,8 +51,8 @@ pub(super) async fn beside_flush(case: &str) {
     prepare(GRAINS, |name| WorkerClient::new(&member.context, name).changes()).await;
     database.throttle().await;
     prepare(GRAINS, |name| WorkerClient::new(&member.context, name).change_behind()).await;
-    wait_for_changes(&database, 1).await;
-    call_beside(case, &database, member, GRAINS).await;
+    wait_for_changes(&database, 1, window(18_000)).await;
+    call_beside(case, &database, member, GRAINS, window(18_000)).await;
 }
 
 pub(super) async fn behind_backlog(case: &str) {
@@ -82,13 +90,13 @@ pub(super) async fn waiting_jobs(case: &str) {
 }
 
 /// Offers keyed changes until the workers have stored `total` changes, or the window ends.
-async fn call_beside(case: &str, database: &Database, member: Member, total: i64) {
+async fn call_beside(case: &str, database: &Database, member: Member, total: i64, window: Duration) {
     let cents = || database.stored("cents", "kind = 'account'");
     let earlier_cents = cents().await;
     let earlier_changes = changes(database).await;
     let observe = async {
         let began = Instant::now();
-        let usage = database.usage_during(wait_for_changes(database, total)).await;
+        let usage = database.usage_during(wait_for_changes(database, total, window)).await;
         let seconds = began.elapsed().as_secs_f64();
         let changes = changes(database).await;
         let call_rows = ROWS_PER_CALL * (cents().await - earlier_cents);
@@ -103,8 +111,8 @@ async fn call_beside(case: &str, database: &Database, member: Member, total: i64
     member.stop().await;
 }
 
-async fn wait_for_changes(database: &Database, total: i64) {
-    let wait = Wait::up_to(window(18_000)).every(POLL_INTERVAL);
+async fn wait_for_changes(database: &Database, total: i64, window: Duration) {
+    let wait = Wait::up_to(window).every(POLL_INTERVAL);
     wait.poll(async || changes(database).await, |changes| *changes >= total as f64).await;
 }
 

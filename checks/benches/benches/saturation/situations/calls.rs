@@ -81,6 +81,20 @@ pub(super) async fn slow_commits(case: &str) {
     member.stop().await;
 }
 
+/// For 8 s, each commit takes a second, whatever its size.
+pub(super) async fn slow_standby(case: &str) {
+    let (database, member) = postgres::start(None).await;
+    let load = OpenLoop::start(150.0, member.caller(Form::Keyed));
+    sleep(Duration::from_secs(2)).await;
+    let slowness = async {
+        database.delay_commits(Duration::from_secs(1)).await;
+        sleep(window(8_000)).await;
+        database.delay_commits(Duration::ZERO).await;
+    };
+    load.measure(slowness).await.report(case);
+    member.stop().await;
+}
+
 /// Keeps the database busy, with a queue that is too short to cause fences or other additional writes.
 async fn peak(member: &Member, form: Form) -> Tally {
     let callers = match form {

@@ -1,18 +1,13 @@
 //! The grain that does the background work.
 
-use futures_util::FutureExt as _;
 use gristmill::Turn;
 use gristmill::durable::Job;
 use gristmill::pubsub::Topic;
-use tokio::sync::SetOnce;
 
 pub(super) const NEWS: Topic<u64> = Topic::durable("news");
 
 /// The number of changes that a job makes.
 pub(super) const UPDATES: i64 = 10;
-
-/// Holds jobs back, so that they can be created before the database is slowed.
-pub(super) static START: SetOnce<()> = SetOnce::const_new();
 
 #[gristmill::value]
 #[derive(Default, Clone)]
@@ -50,12 +45,17 @@ impl Worker {
         self.changes += 1;
     }
 
-    pub(super) fn start_busy_job(&mut self, turn: &Turn<Self>) {
+    pub(super) fn import(&mut self, turn: &Turn<Self>, first: i64, count: i64) {
+        for name in first..first + count {
+            turn.send(WorkerClient::new(turn, name).start_busy_job());
+        }
+    }
+
+    fn start_busy_job(&mut self, turn: &Turn<Self>) {
         turn.send(turn.me().busy());
     }
 
     async fn busy(job: &Job<Self>) {
-        job.step("start", |_| START.wait().map(|()| Ok(()))).await;
         for _ in 0..UPDATES {
             job.update("change", |worker, _| worker.change()).await;
         }

@@ -4,6 +4,7 @@
 
 mod atomic;
 mod explorations;
+mod liveness;
 mod plant;
 mod table;
 mod workload;

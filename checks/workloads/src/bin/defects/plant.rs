@@ -5,13 +5,13 @@ use std::process::{Command, Stdio};
 use std::{fs, io};
 
 use crate::table::{DEFECTS, Defect};
-use crate::{atomic, explorations};
+use crate::{atomic, explorations, liveness};
 
 /// The environment variable that names the defect to switch on.
 pub(crate) const SWITCH: &str = "GRISTMILL_DEFECT";
 
 pub(crate) fn all_defects() -> impl Iterator<Item = &'static Defect> {
-    DEFECTS.iter().chain(atomic::DEFECTS).chain(explorations::DEFECTS)
+    DEFECTS.iter().chain(atomic::DEFECTS).chain(liveness::DEFECTS).chain(explorations::DEFECTS)
 }
 
 pub(crate) fn copy_with_defects(folder: &Path) -> io::Result<()> {

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use crate::plant::SWITCH;
 use crate::table::Defect;
-use crate::{atomic, explorations};
+use crate::{atomic, explorations, liveness};
 
 /// A defect survives if none of these seeds finds it. `GRISTMILL_SEEDS` selects others.
 const SEEDS: &str = "2000";
@@ -28,6 +28,7 @@ pub(crate) enum Profile {
 enum Suite {
     Mixed,
     Atomic,
+    Liveness,
     Explorations,
 }
 
@@ -121,6 +122,8 @@ impl Suite {
             Self::Explorations
         } else if is_in(atomic::DEFECTS) {
             Self::Atomic
+        } else if is_in(liveness::DEFECTS) {
+            Self::Liveness
         } else {
             Self::Mixed
         }
@@ -130,6 +133,7 @@ impl Suite {
         match self {
             Self::Mixed => &["mixed"],
             Self::Atomic => &["atomic"],
+            Self::Liveness => &["liveness"],
             Self::Explorations => &["live", "work", "membership"],
         }
     }

@@ -1,0 +1,48 @@
+//! Scenarios that were seen on PostgreSQL with one member.
+
+use std::time::Duration;
+
+use crate::form::{Flood, Form, Lazy};
+use crate::runner::assert_passes;
+use crate::scenario::{Arrivals, Callers, Fault, FaultKind, NEVER, RECOVERY, SECOND, Scenario, Speed, Traffic};
+
+const START: Duration = Duration::from_secs(3);
+
+fn scenario(rows_per_second: u32, healthy: Traffic, faults: Vec<Fault>, length: Duration) -> Scenario {
+    let speed = Speed { rows_per_second, latency: Duration::from_millis(2), has_batches: true };
+    Scenario { members: 1, callers: Callers::Member, speed, healthy: vec![healthy], faults, length }
+}
+
+fn fault(kind: FaultKind, length: Duration) -> Fault {
+    Fault { kind, period: START..START + length }
+}
+
+#[test]
+fn shedding_ends_with_a_stall() {
+    let bursts = Traffic { timeout: 2 * SECOND, ..Traffic::new(Form::Keyed, Arrivals::Bursts(SECOND), 80.0) };
+    let traffic = Traffic::new(Form::Flood(Flood::Query), Arrivals::Even, 1.0);
+    let queries = Fault { kind: FaultKind::SlowQueries { time: SECOND * 6 / 10, traffic }, period: SECOND..NEVER };
+    let faults = vec![queries, fault(FaultKind::Stall, SECOND * 5 / 2)];
+    assert_passes(&scenario(5_000, bursts, faults, RECOVERY + 9 * SECOND));
+}
+
+#[test]
+fn slow_commits_cause_no_shedding() {
+    let changes = Traffic::new(Form::Plain, Arrivals::Even, 150.0);
+    let faults = vec![fault(FaultKind::SlowCommits(SECOND), 8 * SECOND)];
+    assert_passes(&scenario(5_000, changes, faults, 14 * SECOND));
+}
+
+#[test]
+fn locked_table_delays_only_its_readers() {
+    let hits = Traffic::new(Form::Hit(Lazy::MemoryChange), Arrivals::Even, 50.0);
+    let misses = Traffic::new(Form::Miss(Lazy::MemoryChange), Arrivals::Even, 10.0);
+    assert_passes(&scenario(5_000, hits, vec![fault(FaultKind::LockedTable(misses), 10 * SECOND)], 14 * SECOND));
+}
+
+#[test]
+fn import_uses_what_calls_leave() {
+    let changes = Traffic::new(Form::Keyed, Arrivals::Random, 30.0);
+    let import = FaultKind::Import { items: 400, has_jobs: true };
+    assert_passes(&scenario(200, changes, vec![fault(import, SECOND)], 30 * SECOND));
+}

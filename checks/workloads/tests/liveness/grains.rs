@@ -1,0 +1,231 @@
+//! The grains. Healthy traffic and faults use different kinds, except for the methods that query a table.
+
+use std::time::Duration;
+
+use gristmill::durable::{Job, JobLimit};
+use gristmill::pubsub::Topic;
+use gristmill::storage::Sql;
+use gristmill::{CallError, Collection, Kind, Turn, View};
+use serde::{Deserialize, Serialize};
+
+use crate::journal::{CallId, Journal};
+
+pub(crate) const TABLES: &str = "CREATE TABLE prices (cents INTEGER) STRICT";
+const QUERY: &str = "SELECT cents FROM prices";
+
+const NEWS: Topic<CallId> = Topic::durable("news");
+
+/// The delay of a scheduled call.
+pub(crate) const DELAY: Duration = Duration::from_secs(1);
+
+/// The changes that the job of an import makes. Each is several times as heavy as that of a call.
+const UPDATES: usize = 3;
+const LINES_PER_UPDATE: usize = 10;
+
+pub(crate) fn kinds(journal: &Journal) -> [Kind; 6] {
+    [
+        Kind::of::<Account>(),
+        Kind::with::<Mailer>(journal.clone()),
+        Kind::of::<Session>(),
+        Kind::of::<Tracker>(),
+        Kind::of::<Crowd>(),
+        Kind::with::<Worker>(journal.clone()),
+    ]
+}
+
+/// Each form of call has its own method, and so its own queue.
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(crate) struct Account {
+    cents: u64,
+}
+
+#[gristmill::grain]
+impl Account {
+    pub(crate) fn balance(&self) -> u64 {
+        self.cents
+    }
+
+    pub(crate) fn add(&mut self) {
+        self.cents += 1;
+    }
+
+    pub(crate) fn deposit(&mut self) {
+        self.cents += 1;
+    }
+
+    pub(crate) fn open(&mut self) {
+        self.cents += 1;
+    }
+
+    pub(crate) fn transfer(&mut self) {
+        self.cents += 1;
+    }
+
+    pub(crate) fn notify(&mut self, turn: &Turn<Self>, call: CallId) {
+        turn.send(MailerClient::new(turn, turn.name()).receive(call));
+    }
+
+    pub(crate) fn remind(&mut self, turn: &Turn<Self>, call: CallId) {
+        turn.after(DELAY).send(MailerClient::new(turn, turn.name()).receive(call));
+    }
+
+    pub(crate) fn announce(&mut self, turn: &Turn<Self>, call: CallId) {
+        turn.publish(&NEWS, &call);
+    }
+
+    pub(crate) async fn quote(&self, view: &View<Self>, queries: bool) -> Result<(), CallError> {
+        if queries {
+            view.query(Sql::new(QUERY)).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn buy(&mut self, turn: &Turn<Self>, queries: bool) -> Result<(), CallError> {
+        if queries {
+            turn.query(Sql::new(QUERY)).await?;
+        }
+        self.cents += 1;
+        Ok(())
+    }
+}
+
+/// Does the healthy background work.
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(crate) struct Mailer {
+    received: u64,
+}
+
+#[gristmill::grain]
+impl Mailer {
+    #[call(job_limit)]
+    fn limit(&self, _queue: Option<String>) -> JobLimit {
+        JobLimit::new().concurrency(20)
+    }
+
+    pub(crate) fn listen(&mut self, turn: &Turn<Self>) {
+        turn.subscribe(&NEWS);
+    }
+
+    #[call(subscriber)]
+    fn hear(&mut self, journal: &Journal, call: CallId) {
+        self.receive(journal, call);
+    }
+
+    pub(crate) fn receive(&mut self, journal: &Journal, call: CallId) {
+        self.received += 1;
+        journal.complete(call);
+    }
+
+    pub(crate) fn enqueue(&mut self, turn: &Turn<Self>, call: CallId) {
+        turn.send(turn.me().deliver(call).queue("tenant"));
+    }
+
+    async fn deliver(job: &Job<Self>, journal: &Journal, call: CallId) {
+        job.step("send", |_| async move {
+            journal.complete(call);
+            Ok(())
+        })
+        .await;
+    }
+}
+
+#[derive(Default, Clone)]
+pub(crate) struct Session {
+    visits: u64,
+}
+
+#[gristmill::grain(memory)]
+impl Session {
+    pub(crate) async fn touch(&mut self, turn: &Turn<Self>, queries: bool) -> Result<(), CallError> {
+        if queries {
+            turn.query(Sql::new(QUERY)).await?;
+        }
+        self.visits += 1;
+        Ok(())
+    }
+
+    pub(crate) fn visit(&mut self, turn: &Turn<Self>, commits: bool) {
+        self.visits += 1;
+        if commits {
+            turn.send(AccountClient::new(turn, turn.name()).add());
+        }
+    }
+}
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(crate) struct Tracker {
+    position: u64,
+}
+
+#[gristmill::grain]
+impl Tracker {
+    #[call(write_behind)]
+    pub(crate) fn track(&mut self) {
+        self.position += 1;
+    }
+}
+
+/// Receives the floods.
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(crate) struct Crowd {
+    count: u64,
+}
+
+#[gristmill::grain]
+impl Crowd {
+    pub(crate) fn count(&self) -> u64 {
+        self.count
+    }
+
+    pub(crate) fn push(&mut self) {
+        self.count += 1;
+    }
+
+    pub(crate) fn forward(&mut self, turn: &Turn<Self>) {
+        turn.send(turn.me().push());
+    }
+
+    pub(crate) async fn report(&self, view: &View<Self>) -> Result<(), CallError> {
+        view.query(Sql::new(QUERY)).await.map(drop)
+    }
+}
+
+/// Does the work of an import.
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(crate) struct Worker {
+    changes: u64,
+}
+
+#[gristmill::grain]
+impl Worker {
+    const LINES: Collection<u64, bool> = Collection::new("lines");
+
+    pub(crate) fn import(&mut self, turn: &Turn<Self>, items: Vec<u32>, has_jobs: bool) {
+        for item in items {
+            turn.send(WorkerClient::new(turn, item.to_string()).start(has_jobs));
+        }
+    }
+
+    fn start(&mut self, turn: &Turn<Self>, journal: &Journal, has_job: bool) {
+        self.changes += 1;
+        if has_job {
+            turn.send(turn.me().work());
+        } else {
+            journal.complete_import(turn.name());
+        }
+    }
+
+    fn store(&mut self, turn: &Turn<Self>) {
+        for _ in 0..LINES_PER_UPDATE {
+            self.changes += 1;
+            Self::LINES.insert(turn, &self.changes, &true);
+        }
+    }
+
+    async fn work(job: &Job<Self>, journal: &Journal) {
+        for _ in 0..UPDATES {
+            job.update("store", |worker, turn| worker.store(turn)).await;
+        }
+        journal.complete_import(job.name());
+    }
+}

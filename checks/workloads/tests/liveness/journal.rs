@@ -1,0 +1,113 @@
+//! What the callers, the grains and an operator have seen in a run.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use gristmill::RequestError;
+use gristmill_testkit::World;
+use gristmill_testkit::internal::Internals as _;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+#[derive(Clone)]
+pub(crate) struct Journal {
+    world: World,
+    records: Arc<Mutex<Records>>,
+}
+
+/// All times are counted from the start of the load.
+#[derive(Default)]
+pub(crate) struct Records {
+    origin: Duration,
+    pub(crate) calls: Vec<Call>,
+    /// When each item of an import was done.
+    pub(crate) imported: BTreeMap<String, Duration>,
+    pub(crate) reports: Vec<Report>,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct CallId(usize);
+
+pub(crate) struct Call {
+    /// Its position in [`Scenario::streams`](crate::scenario::Scenario::streams).
+    pub(crate) stream: usize,
+    pub(crate) sent: Duration,
+    pub(crate) answer: Option<Answer>,
+    /// When the background work that it has sent was done.
+    pub(crate) completed: Option<Duration>,
+}
+
+pub(crate) struct Answer {
+    pub(crate) at: Duration,
+    pub(crate) error: Option<RequestError>,
+}
+
+/// The problems of the admin API.
+pub(crate) struct Report {
+    pub(crate) at: Duration,
+    pub(crate) problems: Vec<Value>,
+}
+
+impl Journal {
+    pub(crate) fn new(world: &World) -> Self {
+        Self { world: world.clone(), records: Arc::default() }
+    }
+
+    pub(crate) fn begin_load(&self) {
+        self.records().origin = self.world.elapsed();
+    }
+
+    pub(crate) fn now(&self) -> Duration {
+        self.world.elapsed() - self.records().origin
+    }
+
+    pub(crate) fn send(&self, stream: usize) -> CallId {
+        let call = Call { stream, sent: self.now(), answer: None, completed: None };
+        let mut records = self.records();
+        records.calls.push(call);
+        CallId(records.calls.len() - 1)
+    }
+
+    pub(crate) fn answer(&self, call: CallId, error: Option<RequestError>) {
+        let answer = Answer { at: self.now(), error };
+        self.records().calls[call.0].answer = Some(answer);
+    }
+
+    pub(crate) fn complete(&self, call: CallId) {
+        let now = self.now();
+        self.records().calls[call.0].completed.get_or_insert(now);
+    }
+
+    pub(crate) fn complete_import(&self, item: &str) {
+        let now = self.now();
+        self.records().imported.entry(item.into()).or_insert(now);
+    }
+
+    pub(crate) fn report(&self, problems: Vec<Value>) {
+        let report = Report { at: self.now(), problems };
+        self.records().reports.push(report);
+    }
+
+    pub(crate) fn records(&self) -> MutexGuard<'_, Records> {
+        self.records.lock().unwrap()
+    }
+}
+
+impl CallId {
+    pub(crate) const fn number(self) -> usize {
+        self.0
+    }
+}
+
+impl Call {
+    pub(crate) fn error(&self) -> Option<&RequestError> {
+        self.answer.as_ref()?.error.as_ref()
+    }
+}
+
+impl Report {
+    pub(crate) fn problem(&self, condition: &str) -> Option<&Value> {
+        self.problems.iter().find(|problem| problem["condition"] == condition)
+    }
+}

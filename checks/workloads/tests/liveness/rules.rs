@@ -1,0 +1,67 @@
+//! The rules. They judge by what callers and operators have seen, and by the faults that were injected.
+
+mod calls;
+mod reports;
+mod work;
+
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::database::{QUERY_CONNECTIONS, Usage};
+use crate::journal::{Call, Records};
+use crate::scenario::{Fault, FaultKind, NEVER, Scenario};
+
+type Rule = fn(&Observed<'_>) -> Result<(), String>;
+
+const RULES: &[(&str, Rule)] = &[
+    ("recovery", calls::recovery),
+    ("no_harm", calls::no_harm),
+    ("isolation", calls::isolation),
+    ("flood_is_shed", calls::flood_is_shed),
+    ("background_progress", work::background_progress),
+    ("capacity_is_used", work::capacity_is_used),
+    ("no_spinning", work::no_spinning),
+    ("problem_has_a_cause", reports::problem_has_a_cause),
+    ("cause_is_reported", reports::cause_is_reported),
+];
+
+pub(crate) struct Observed<'a> {
+    pub(crate) scenario: &'a Scenario,
+    pub(crate) records: Records,
+    /// For each second.
+    pub(crate) usage: Vec<Usage>,
+}
+
+/// `GRISTMILL_RULE` selects a single rule.
+pub(crate) fn first_violation(observed: &Observed<'_>) -> Option<(&'static str, String)> {
+    let only = std::env::var("GRISTMILL_RULE").ok();
+    let mut rules = RULES.iter().filter(|(name, _)| only.as_ref().is_none_or(|only| only == name));
+    rules.find_map(|(name, rule)| Some((*name, rule(observed).err()?)))
+}
+
+impl Observed<'_> {
+    fn calls_of(&self, stream: usize) -> impl Iterator<Item = &Call> {
+        self.records.calls.iter().filter(move |call| call.stream == stream)
+    }
+
+    /// When a fault was in effect. An import ends with its last item.
+    fn period_of(&self, fault: &Fault) -> Range<Duration> {
+        let FaultKind::Import { items, .. } = fault.kind else { return fault.period.clone() };
+        let done = &self.records.imported;
+        let end = done.values().max().filter(|_| done.len() == items as usize);
+        fault.period.start..end.copied().unwrap_or(NEVER)
+    }
+
+    /// Whether a fault asks more of the database than it can do.
+    fn exceeds_capacity(&self, fault: &Fault) -> bool {
+        match fault.kind {
+            FaultKind::Flood(_) | FaultKind::Import { .. } => true,
+            FaultKind::SlowQueries { time, traffic } => {
+                traffic.per_second * time.as_secs_f64() > (QUERY_CONNECTIONS * self.scenario.members) as f64
+            }
+            FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::LockedTable(_) | FaultKind::LockedRows(_) => {
+                false
+            }
+        }
+    }
+}

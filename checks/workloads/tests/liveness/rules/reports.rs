@@ -1,0 +1,57 @@
+//! The admin API names the true cause of a problem, and the problem ends with it.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::Observed;
+use crate::journal::Report;
+use crate::scenario::{Fault, FaultKind, RECOVERY, REPORT_RECOVERY, SECOND};
+
+/// A fault has to be reported once it has lasted this long.
+const DETECTION: Duration = Duration::from_secs(11);
+
+/// The problem `recent_errors` describes this time.
+const RECENT_ERRORS: Duration = Duration::from_secs(30);
+
+/// Each problem has a current or recent fault. Only a lack of capacity is an overload.
+pub(super) fn problem_has_a_cause(observed: &Observed<'_>) -> Result<(), String> {
+    let faults = &observed.scenario.faults;
+    for Report { at, problems } in &observed.records.reports {
+        let has_cause = |problem: &&Value| faults.iter().any(|fault| explains(observed, fault, problem, *at));
+        if let Some(problem) = problems.iter().find(|problem| !has_cause(problem)) {
+            return Err(format!("no fault explains this at {at:?}: {problem}"));
+        }
+    }
+    Ok(())
+}
+
+/// A flood is an overload that names its kind, and slow commits are a slow database.
+pub(super) fn cause_is_reported(observed: &Observed<'_>) -> Result<(), String> {
+    let [fault] = observed.scenario.faults.as_slice() else { return Ok(()) };
+    let (condition, text) = match fault.kind {
+        FaultKind::Flood(_) => ("overloaded", "crowd"),
+        FaultKind::SlowCommits(time) if time > SECOND / 2 && has_commits(observed) => ("storage_slow", "writes"),
+        _ => return Ok(()),
+    };
+    let period = fault.period.start + DETECTION..fault.period.end;
+    let is_reported = |report: &&Report| report.problem(condition).is_some_and(|it| it.to_string().contains(text));
+    let mut reports = observed.records.reports.iter().filter(|report| period.contains(&report.at));
+    match reports.find(|report| !is_reported(report)) {
+        Some(Report { at, problems }) => Err(format!("`{condition}` is not reported at {at:?}, but {problems:?}")),
+        None => Ok(()),
+    }
+}
+
+fn explains(observed: &Observed<'_>, fault: &Fault, problem: &Value, at: Duration) -> bool {
+    let period = observed.period_of(fault);
+    // The calls of a flood may wait until they time out.
+    let wait = fault.traffic().map(|traffic| traffic.timeout).unwrap_or_default();
+    let retention = if problem["condition"] == "recent_errors" { RECOVERY + RECENT_ERRORS } else { REPORT_RECOVERY };
+    let is_recent = (period.start..period.end + wait + retention).contains(&at);
+    is_recent && (problem["condition"] != "overloaded" || observed.exceeds_capacity(fault))
+}
+
+fn has_commits(observed: &Observed<'_>) -> bool {
+    observed.scenario.healthy.iter().any(|traffic| traffic.form.commits())
+}

@@ -1,0 +1,76 @@
+//! Background work progresses, and the database is neither idle nor busy without a reason.
+
+use std::time::Duration;
+
+use super::Observed;
+use crate::grains::DELAY;
+use crate::scenario::{FaultKind, RECOVERY, SECOND};
+
+/// The operations of a member in a second without any work, for each row that the database could write, and for each
+/// call.
+const IDLE_OPERATIONS: u32 = 100;
+const OPERATIONS_PER_ROW: u32 = 3;
+const OPERATIONS_PER_CALL: f64 = 3.0;
+
+/// The healthy background work is done within the time of a recovery, counted from the end of a fault of commits.
+pub(super) fn background_progress(observed: &Observed<'_>) -> Result<(), String> {
+    let scenario = observed.scenario;
+    for (stream, traffic) in scenario.healthy.iter().enumerate().filter(|(_, it)| it.form.sends_work()) {
+        let delays = |kind| match kind {
+            FaultKind::Flood(spike) => spike.form == traffic.form,
+            kind => matches!(kind, FaultKind::Stall | FaultKind::SlowCommits(_)),
+        };
+        let unblocked = scenario.faults.iter().filter(|fault| delays(fault.kind)).map(|fault| fault.period.end).max();
+        for call in observed.calls_of(stream) {
+            let Some(answer) = call.answer.as_ref().filter(|answer| answer.error.is_none()) else { continue };
+            let due = answer.at.max(unblocked.unwrap_or_default()) + DELAY + RECOVERY;
+            if call.completed.unwrap_or(scenario.length) > due {
+                return Err(format!(
+                    "the work of a call ({:?}) at {:?} is not done by {due:?}",
+                    traffic.form, call.sent
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A flood or an import keeps the database 80 % busy. A database with batches is idle during the round trip after each.
+/// That matters most for an import, which has to keep its batches short.
+pub(super) fn capacity_is_used(observed: &Observed<'_>) -> Result<(), String> {
+    /// The time for which the database is measured, at the end of a fault or of the run.
+    const SECONDS: u64 = 5;
+
+    let faults = observed.scenario.faults.iter();
+    for fault in faults.filter(|fault| matches!(fault.kind, FaultKind::Flood(_) | FaultKind::Import { .. })) {
+        let period = observed.period_of(fault);
+        // The last items of an import cannot fill the database.
+        let end = period.end.saturating_sub(2 * SECOND).min(observed.scenario.length).as_secs();
+        let Some(start) = end.checked_sub(SECONDS).filter(|start| *start > period.start.as_secs() + 2) else {
+            continue;
+        };
+        let busy: Duration = observed.usage[start as usize..end as usize].iter().map(|usage| usage.busy).sum();
+        let percent = 100.0 * busy.as_secs_f64() / SECONDS as f64;
+        let required = match fault.kind {
+            _ if !observed.scenario.speed.has_batches => 80.0,
+            FaultKind::Import { .. } => 50.0,
+            _ => 70.0,
+        };
+        if percent < required {
+            return Err(format!("the database is {percent:.0} % busy from second {start} to {end}, while work waits"));
+        }
+    }
+    Ok(())
+}
+
+/// Simulated time hides a loop of reads, so their number has a bound.
+pub(super) fn no_spinning(observed: &Observed<'_>) -> Result<(), String> {
+    let scenario = observed.scenario;
+    let of_members = IDLE_OPERATIONS * scenario.members as u32 + OPERATIONS_PER_ROW * scenario.speed.rows_per_second;
+    let of_calls: f64 = scenario.streams().iter().map(|stream| stream.traffic.per_second * OPERATIONS_PER_CALL).sum();
+    let mut seconds = observed.usage.iter().enumerate();
+    match seconds.find(|(_, usage)| usage.operations > of_members + of_calls as u32) {
+        Some((second, usage)) => Err(format!("the database gets {} operations in second {second}", usage.operations)),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,199 @@
+//! Performs a scenario on simulated real nodes.
+
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
+use gristmill::{CallError, ClusterContext};
+use gristmill_testkit::World;
+use gristmill_testkit::internal::{Internals as _, Plan, Violation, search};
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt as _, SeedableRng as _};
+use tokio::time::sleep;
+
+use crate::admin::AdminApi;
+use crate::database::{Database, LOCKED};
+use crate::form::{Flood, Form};
+use crate::grains::{MailerClient, TABLES, WorkerClient, kinds};
+use crate::journal::Journal;
+use crate::rules::{self, Observed};
+use crate::scenario::{Arrivals, Callers, FaultKind, SECOND, Scenario, Stream, Traffic};
+
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The durable calls that an import sends in one turn.
+const IMPORT_BATCH: usize = 5;
+
+/// A stream has as many grains as it sends calls in this time, so that few calls share a commit.
+const GRAIN_INTERVAL: f64 = 1.5;
+
+/// The same for calls that may block their grains until they time out.
+const BLOCKED_GRAIN_INTERVAL: f64 = 5.0;
+
+pub(crate) struct Outcome {
+    pub(crate) violation: Option<Violation>,
+    pub(crate) trace: u64,
+    /// What each stream and the database did in each second.
+    pub(crate) timeline: String,
+}
+
+/// Sends the calls of one stream.
+#[derive(Clone)]
+struct Sender {
+    stream: usize,
+    traffic: Traffic,
+    period: Range<Duration>,
+    prefix: String,
+    seed: u64,
+}
+
+pub(crate) fn run(scenario: &Scenario, seed: u64) -> Outcome {
+    let timeline = Mutex::new(String::new());
+    let body = async |world: &World| {
+        let observed = perform(world, scenario).await;
+        *timeline.lock().unwrap() = crate::timeline::describe(&observed);
+        if let Some((rule, message)) = rules::first_violation(&observed) {
+            world.violate(rule, message);
+        }
+    };
+    let builder = if scenario.needs_tables() { World::builder().tables(TABLES) } else { World::builder() };
+    let run = search(builder, &body).run(&Plan::new(seed));
+    Outcome { trace: run.trace(), violation: run.violation, timeline: timeline.into_inner().unwrap() }
+}
+
+async fn perform<'a>(world: &World, scenario: &'a Scenario) -> Observed<'a> {
+    let journal = Journal::new(world);
+    let database = Database::new(scenario.speed);
+    world.set_database_model(database.clone());
+    let client = world.start(scenario.members, kinds(&journal)).await;
+    let sender = |(position, stream)| Sender::new(world, scenario, position, &stream);
+    let senders: Arc<[_]> = scenario.streams().into_iter().enumerate().map(sender).collect();
+
+    let prepared = Arc::clone(&senders);
+    on_callers(world, scenario, &client, async move |context| prepare(&context, &prepared).await).await;
+    journal.begin_load();
+    database.begin_load(world.elapsed(), &scenario.faults);
+
+    let load = {
+        let journal = journal.clone();
+        on_callers(world, scenario, &client, async move |context| {
+            join_all(senders.iter().map(|sender| sender.send(&context, &journal))).await;
+        })
+    };
+    let imports = join_all(scenario.faults.iter().map(async |fault| {
+        if let FaultKind::Import { items, has_jobs } = fault.kind {
+            sleep(fault.period.start).await;
+            import(&client, items, has_jobs).await;
+        }
+    }));
+    tokio::select! {
+        biased;
+        () = poll_problems(world, &journal, scenario.length) => {}
+        _ = async { tokio::join!(load, imports, std::future::pending::<()>()) } => {}
+    }
+    let records = std::mem::take(&mut *journal.records());
+    Observed { scenario, records, usage: database.usage(scenario.length.as_secs()) }
+}
+
+async fn on_callers<F: Future<Output = ()> + Send + 'static>(
+    world: &World,
+    scenario: &Scenario,
+    client: &ClusterContext,
+    task: impl FnOnce(ClusterContext) -> F + Send + 'static,
+) {
+    match scenario.callers {
+        Callers::Client => task(client.clone()).await,
+        Callers::Member => world.spawn_on(0, task).await.expect("the member has stopped"),
+    }
+}
+
+/// Activates the grains, few enough at a time to cause no overload.
+async fn prepare(context: &ClusterContext, senders: &[Sender]) {
+    if senders.iter().any(|sender| sender.traffic.form == Form::Published) {
+        MailerClient::new(context, "subscriber").listen().await.unwrap();
+        // The subscription reaches the topic in the background.
+        sleep(2 * SECOND).await;
+    }
+    for sender in senders.iter().filter(|sender| !sender.traffic.form.activates()) {
+        let form = sender.traffic.form;
+        let mut names = Vec::from_iter((0..sender.grains()).map(|number| sender.name(number)));
+        if matches!(form, Form::Atomic | Form::Flood(Flood::Atomic)) {
+            names.extend(names.clone().into_iter().map(|name| name + "+"));
+        }
+        let activate = |name: String| async move { form.prepare(context, &name).await.unwrap() };
+        stream::iter(names).for_each_concurrent(32, activate).await;
+    }
+}
+
+async fn import(context: &ClusterContext, items: u32, has_jobs: bool) {
+    let importer = WorkerClient::new(context, "importer");
+    for batch in Vec::from_iter(0..items).chunks(IMPORT_BATCH) {
+        let key = batch[0].to_string();
+        while importer.import(batch.to_vec(), has_jobs).once(key.clone()).await.is_err() {
+            sleep(SECOND).await;
+        }
+    }
+}
+
+/// Returns when the run ends.
+async fn poll_problems(world: &World, journal: &Journal, length: Duration) {
+    let admin = AdminApi::new(world);
+    while journal.now() < length {
+        sleep(REPORT_INTERVAL.min(length - journal.now())).await;
+        let mut cluster = admin.get("cluster").await;
+        journal.report(std::mem::take(cluster["problems"].as_array_mut().unwrap()));
+    }
+}
+
+impl Sender {
+    fn new(world: &World, scenario: &Scenario, position: usize, stream: &Stream<'_>) -> Self {
+        let is_locked = stream.fault.is_some_and(|fault| matches!(fault.kind, FaultKind::LockedRows(_)));
+        Self {
+            stream: position,
+            traffic: stream.traffic,
+            period: stream.fault.map_or(Duration::ZERO..scenario.length, |fault| fault.period.clone()),
+            prefix: if is_locked { LOCKED.into() } else { position.to_string() },
+            seed: world.random(0..u64::MAX),
+        }
+    }
+
+    fn grains(&self) -> u32 {
+        let may_block = self.traffic.runs_queries() || self.prefix == LOCKED;
+        let interval = if may_block { BLOCKED_GRAIN_INTERVAL } else { GRAIN_INTERVAL };
+        self.traffic.burst().max((self.traffic.per_second * interval).ceil() as u32)
+    }
+
+    fn name(&self, call: u32) -> String {
+        let number = if self.traffic.form.activates() { call } else { call % self.grains() };
+        format!("{}-{number}", self.prefix)
+    }
+
+    async fn send(&self, context: &ClusterContext, journal: &Journal) {
+        let Traffic { form, arrivals, per_second, timeout } = self.traffic;
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(self.seed);
+        let mut next = self.period.start + SECOND.mul_f64(random.random());
+        let mut calls = 0..;
+        while next < self.period.end {
+            if let Some(wait) = next.checked_sub(journal.now()) {
+                sleep(wait).await;
+            }
+            for number in calls.by_ref().take(self.traffic.burst() as usize) {
+                let call = journal.send(self.stream);
+                let name = self.name(number);
+                let context = context.clone();
+                let journal = journal.clone();
+                tokio::spawn(async move {
+                    let result = form.call(&context, &name, call, timeout).await;
+                    journal.answer(call, result.err().map(|CallError::Failed(error)| error));
+                });
+            }
+            next += match arrivals {
+                Arrivals::Even => SECOND.div_f64(per_second),
+                Arrivals::Random => SECOND.mul_f64(-(1.0 - random.random::<f64>()).ln() / per_second),
+                Arrivals::Bursts(period) => period,
+            };
+        }
+    }
+}

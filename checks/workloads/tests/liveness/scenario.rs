@@ -1,0 +1,176 @@
+//! What a run consists of: a cluster, its healthy traffic, and what goes wrong.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::form::{Flood, Form, Lazy};
+
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The end of a fault that lasts for the whole run.
+pub(crate) const NEVER: Duration = Duration::from_secs(3_600);
+
+/// The time after a fault within which the service has to be as before it.
+pub(crate) const RECOVERY: Duration = Duration::from_secs(10);
+
+/// The same for the problems of the admin API, which describe the last 15 s.
+pub(crate) const REPORT_RECOVERY: Duration = Duration::from_secs(25);
+
+#[derive(Debug, Clone)]
+pub(crate) struct Scenario {
+    pub(crate) members: usize,
+    pub(crate) callers: Callers,
+    pub(crate) speed: Speed,
+    pub(crate) healthy: Vec<Traffic>,
+    pub(crate) faults: Vec<Fault>,
+    pub(crate) length: Duration,
+}
+
+/// The process that sends all calls.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Callers {
+    Client,
+    Member,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Speed {
+    pub(crate) rows_per_second: u32,
+    pub(crate) latency: Duration,
+    /// A member's commits share transactions and end together, as on PostgreSQL.
+    pub(crate) has_batches: bool,
+}
+
+/// Calls that never wait for an answer before they continue.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Traffic {
+    pub(crate) form: Form,
+    pub(crate) arrivals: Arrivals,
+    pub(crate) per_second: f64,
+    pub(crate) timeout: Duration,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Arrivals {
+    Even,
+    Random,
+    /// All calls of this period arrive at once.
+    Bursts(Duration),
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Fault {
+    pub(crate) kind: FaultKind,
+    pub(crate) period: Range<Duration>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum FaultKind {
+    /// No commit ends.
+    Stall,
+    /// Each commit takes this much longer, whatever its size.
+    SlowCommits(Duration),
+    /// Each query takes this long, and this traffic runs them.
+    SlowQueries { time: Duration, traffic: Traffic },
+    /// No query ends, and this traffic runs them.
+    LockedTable(Traffic),
+    /// The commits of this traffic never end.
+    LockedRows(Traffic),
+    /// This traffic needs several times the capacity. It may call the method of healthy traffic.
+    Flood(Traffic),
+    /// Durable calls reach this many new grains, which may then run a job.
+    Import { items: u32, has_jobs: bool },
+}
+
+/// The calls of healthy traffic or of a fault.
+pub(crate) struct Stream<'a> {
+    pub(crate) traffic: Traffic,
+    pub(crate) fault: Option<&'a Fault>,
+}
+
+impl Scenario {
+    /// The healthy ones come first.
+    pub(crate) fn streams(&self) -> Vec<Stream<'_>> {
+        let healthy = self.healthy.iter().map(|&traffic| Stream { traffic, fault: None });
+        let of_fault = |fault| Some(Stream { traffic: Fault::traffic(fault)?, fault: Some(fault) });
+        healthy.chain(self.faults.iter().filter_map(of_fault)).collect()
+    }
+
+    pub(crate) fn needs_tables(&self) -> bool {
+        self.streams()
+            .iter()
+            .any(|stream| stream.traffic.runs_queries() || stream.traffic.form == Form::Hit(Lazy::MemoryChange))
+    }
+
+    /// The time that the database needs for one burst of each healthy stream.
+    pub(crate) fn time_of_bursts(&self) -> Duration {
+        self.speed.row_time() * self.healthy.iter().map(|traffic| traffic.form.rows() * traffic.burst()).sum::<u32>()
+    }
+
+    /// The scenarios with one stream or fault less.
+    pub(crate) fn smaller(&self) -> Vec<Self> {
+        let without = |part: usize| {
+            let mut smaller = self.clone();
+            match part.checked_sub(self.faults.len()) {
+                None => drop(smaller.faults.remove(part)),
+                Some(stream) => drop(smaller.healthy.remove(stream)),
+            }
+            smaller
+        };
+        (0..self.faults.len() + self.healthy.len()).map(without).collect()
+    }
+}
+
+impl Speed {
+    pub(crate) fn row_time(self) -> Duration {
+        SECOND / self.rows_per_second
+    }
+}
+
+impl Traffic {
+    pub(crate) const fn new(form: Form, arrivals: Arrivals, per_second: f64) -> Self {
+        Self { form, arrivals, per_second, timeout: DEFAULT_TIMEOUT }
+    }
+
+    pub(crate) const fn runs_queries(self) -> bool {
+        matches!(
+            self.form,
+            Form::Miss(Lazy::MemoryChange | Lazy::StoredChange | Lazy::Read) | Form::Flood(Flood::Query)
+        )
+    }
+
+    /// The calls that arrive at once.
+    pub(crate) fn burst(self) -> u32 {
+        match self.arrivals {
+            Arrivals::Even | Arrivals::Random => 1,
+            Arrivals::Bursts(period) => (self.per_second * period.as_secs_f64()).max(1.0) as u32,
+        }
+    }
+}
+
+impl Fault {
+    pub(crate) const fn traffic(&self) -> Option<Traffic> {
+        match self.kind {
+            FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::Import { .. } => None,
+            FaultKind::SlowQueries { traffic, .. }
+            | FaultKind::LockedTable(traffic)
+            | FaultKind::LockedRows(traffic)
+            | FaultKind::Flood(traffic) => Some(traffic),
+        }
+    }
+
+    pub(crate) const fn traffic_mut(&mut self) -> Option<&mut Traffic> {
+        match &mut self.kind {
+            FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::Import { .. } => None,
+            FaultKind::SlowQueries { traffic, .. }
+            | FaultKind::LockedTable(traffic)
+            | FaultKind::LockedRows(traffic)
+            | FaultKind::Flood(traffic) => Some(traffic),
+        }
+    }
+
+    pub(crate) fn lasts(&self) -> bool {
+        self.period.end == NEVER
+    }
+}

@@ -1,0 +1,147 @@
+//! Measures the *baseline*, which is the latency of a commit that waits in no queue of the backend.
+//!
+//! It is the lowest latency of the last two periods. Under a lasting overload, even that would include a queue, and the
+//! target and the queue would then raise each other. So the queues that cause the load *drain* at the start of each
+//! period: their permits return, and one of them commits alone. The periods follow the wall clock, so that all members
+//! drain together. BBR measures the round-trip time like this (Cardwell et al., ACM Queue 14.5, 2016).
+//!
+//! Healthy work cannot wait for two periods. So the baseline also rises at once if the latency [jumps](Latency). A large
+//! batch can look like that, and a class that exceeds the capacity would fill any window. Such a class ignores jumps.
+
+use core::time::Duration;
+
+use super::estimate::Latency;
+use super::window::TARGET_MICROS;
+use super::work::{Class, Micros, micros};
+use crate::time::Timestamp;
+
+const PERIOD: Micros = 4_000_000;
+
+/// The first commit that is alone on its member may still wait for those of other members.
+const COMMITS_PER_DRAIN: u8 = 2;
+
+/// The recent latency falls by this fraction with each faster commit.
+const RECENT_DIVISOR: Micros = 16;
+
+#[derive(Debug, Default)]
+pub(super) struct Baseline {
+    latency: Latency,
+    /// About the highest latency among the last commits.
+    recent: Micros,
+    /// When the last of them began.
+    last_began: Micros,
+    /// The lowest latencies of the current period, and of the last one that had a commit.
+    current: Option<Micros>,
+    previous: Option<Micros>,
+    end_of_period: Micros,
+    /// The time of the latest input.
+    now: Micros,
+    /// Until these times, calls and background work exceed the capacity.
+    calls_saturated_until: Micros,
+    background_saturated_until: Micros,
+    drain: Drain,
+}
+
+#[derive(Debug, Default)]
+struct Drain {
+    began: Micros,
+    /// Work that is stuck must not prolong it beyond this.
+    until: Micros,
+    /// The permits that the draining queues hold.
+    permits: u32,
+    /// The commits that have been alone.
+    commits: u8,
+}
+
+impl Baseline {
+    /// Makes the current period end at a multiple of [`PERIOD`] on the wall clock. It does nothing near such a time, where
+    /// a small correction could skip or repeat a drain.
+    pub(super) fn align(&mut self, wall_clock: Duration) {
+        let elapsed = micros(Timestamp::new(wall_clock)) % PERIOD;
+        if (PERIOD / 16..PERIOD - PERIOD / 16).contains(&elapsed) {
+            self.end_of_period = self.now + PERIOD - elapsed;
+        }
+    }
+
+    #[inline]
+    pub(super) fn of(&self, class: Class) -> Micros {
+        let lowest = match (self.current, self.previous) {
+            (Some(current), Some(previous)) => current.min(previous),
+            (current, previous) => current.or(previous).unwrap_or_default(),
+        };
+        if self.is_saturated(class) { lowest } else { lowest.max(self.latency.lowest) }
+    }
+
+    #[inline]
+    pub(super) const fn is_saturated(&self, class: Class) -> bool {
+        let is_background = matches!(class, Class::Background);
+        self.now < if is_background { self.background_saturated_until } else { self.calls_saturated_until }
+    }
+
+    /// Notes that a class exceeds the capacity. That is assumed to last through the next drain. Background
+    /// work gets only its share beside a flood of calls, whatever its own backlog.
+    pub(super) const fn note_saturation(&mut self, class: Class) {
+        let until = self.now + PERIOD * 5 / 4;
+        self.background_saturated_until = until;
+        if !matches!(class, Class::Background) {
+            self.calls_saturated_until = until;
+        }
+    }
+
+    /// Whether work that began at this time takes far longer than a later commit has.
+    pub(super) fn has_overtaken(&self, now: Micros, since: Micros) -> bool {
+        since < self.last_began && now - since > TARGET_MICROS.max(2 * self.recent)
+    }
+
+    /// Whether the queue of the backend accounts for more of the latency than the target allows for a high baseline.
+    pub(super) fn is_mostly_queueing(&self) -> bool {
+        self.recent >= 3 * self.of(Class::Call)
+    }
+
+    #[inline]
+    pub(super) fn record(&mut self, now: Micros, latency: Micros) {
+        self.latency.record(now, latency, true);
+        self.last_began = now - latency;
+        self.recent = latency.max(self.recent - self.recent / RECENT_DIVISOR);
+        self.current = Some(self.current.map_or(latency, |lowest| lowest.min(latency)));
+    }
+
+    /// Returns whether a new period has begun.
+    #[inline]
+    pub(super) fn advance(&mut self, now: Micros, has_backlog: bool) -> bool {
+        self.now = now;
+        if now < self.end_of_period {
+            return false;
+        }
+        self.end_of_period += (now - self.end_of_period + 1).next_multiple_of(PERIOD);
+        // With a backlog and without a drain, all commits may have waited.
+        let is_reliable = !has_backlog || self.drain.until > 0 && now - self.drain.began < PERIOD * 3 / 2;
+        let kept = self.previous.filter(|_| !is_reliable || self.current.is_none());
+        self.previous = self.current.take().into_iter().chain(kept).min();
+        true
+    }
+
+    pub(super) fn begin_drain(&mut self, now: Micros, permits: u32) {
+        self.drain = Drain { began: now, until: now + (3 * self.recent).min(2 * PERIOD), permits, commits: 0 };
+    }
+
+    /// Whether the draining queues may have a permit, or `None` if the drain has ended.
+    #[inline]
+    pub(super) fn drain_has_room(&self, now: Micros) -> Option<bool> {
+        (now < self.drain.until && self.drain.commits < COMMITS_PER_DRAIN).then_some(self.drain.permits == 0)
+    }
+
+    #[inline]
+    pub(super) const fn add_to_drain(&mut self) {
+        self.drain.permits += 1;
+    }
+
+    /// `since` is the time at which the permit was granted.
+    #[inline]
+    pub(super) const fn remove_from_drain(&mut self, since: Micros) {
+        self.drain.permits -= 1;
+        if self.drain.permits == 0 && since > self.drain.began {
+            self.drain.commits = self.drain.commits.saturating_add(1);
+        }
+    }
+}

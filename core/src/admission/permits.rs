@@ -1,0 +1,223 @@
+//! The permits of one queue: how many it holds, how many it may hold, and which of them no longer count.
+
+use alloc::collections::VecDeque;
+use core::mem::{replace, take};
+
+use super::estimate::{Latency, Throughput};
+use super::window::{TARGET_MICROS, Window, floor_for, raised, target_of_class};
+use super::work::{Class, Grant, Micros, WorkOutcome};
+
+/// Younger work is not stuck, even if it is overtaken. An atomic call may wait this long for its grains.
+const MIN_STUCK: Micros = 100_000;
+
+/// The number of commits over which their size is averaged.
+const ROW_SAMPLES: f32 = 4.0;
+
+/// The size that is assumed for background work until the first has ended. It is often several times that of a call.
+const FIRST_BACKGROUND_ROWS: f32 = 8.0;
+
+/// Work without a commit earns a whole permit if it has held its own for the target divided by this. Fast work then
+/// keeps its own permits, but does not open the window for slow commits.
+const GAIN_WITHOUT_COMMIT: f32 = 8.0;
+
+/// Queues that compete for the same window hold at least this part of their share.
+const NEARLY: f32 = 0.8;
+
+#[derive(Debug)]
+pub(super) struct Permits {
+    class: Class,
+    /// The grants from the oldest one that still counts. `None` for one that does not. The oldest is dropped when it
+    /// is overtaken, or at the latest when its operation times out.
+    grants: VecDeque<Option<Counted>>,
+    /// The number of the first of them.
+    first_grant: u64,
+    pub(super) in_flight: u32,
+    /// The rows that their work is expected to write.
+    pub(super) rows_in_flight: u32,
+    /// The mean size of a commit.
+    mean_rows: f32,
+    pub(super) has_committed: bool,
+    throughput: Throughput,
+    /// The latency of its reads, which depends on the query. That of commits is the member's.
+    reads: Latency,
+    /// It takes part in the latest drain.
+    drains: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Counted {
+    since: Micros,
+    is_read: bool,
+    /// What it holds of the member's window.
+    rows: u16,
+}
+
+impl Permits {
+    /// `first_grant` is higher than the number of any grant of an earlier queue.
+    pub(super) fn new(class: Class, first_grant: u64) -> Self {
+        Self {
+            class,
+            grants: VecDeque::new(),
+            first_grant,
+            in_flight: 0,
+            rows_in_flight: 0,
+            mean_rows: if class == Class::Background { FIRST_BACKGROUND_ROWS } else { 1.0 },
+            has_committed: false,
+            throughput: Throughput::default(),
+            reads: Latency::default(),
+            drains: false,
+        }
+    }
+
+    /// A queue gets the permits that its own throughput justifies. For commits it gets between half and twice as many,
+    /// depending on the room in the member's window.
+    #[inline]
+    pub(super) fn has_room(&self, now: Micros, is_read: bool, window: &Window) -> bool {
+        if let Some(has_room) = self.drain_has_room(now, window) {
+            return has_room;
+        }
+        let in_flight = self.in_flight as f32;
+        let period = self.target(TARGET_MICROS, is_read, window);
+        let own = self.throughput.returned_in(now, period);
+        if is_read {
+            return in_flight < floor_for(period) + own;
+        }
+        let is_guaranteed = in_flight <= own * window.target(self.class) as f32 / period as f32 / 2.0;
+        is_guaranteed || in_flight < floor_for(period) + 2.0 * own && window.has_room(now, self.class)
+    }
+
+    /// The permits that it would get if it kept asking, unless it already has nearly as many.
+    pub(super) fn unused_share(&self, now: Micros, window: &mut Window) -> usize {
+        let held = *window.held_by(self.class);
+        let period = window.target(Class::Call);
+        let bound = floor_for(period) + 2.0 * self.throughput.returned_in(now, period);
+        let share = bound.min(held.rows as f32 / held.queues.max(1) as f32 / self.mean_rows);
+        if (self.in_flight as f32) < NEARLY * share { share as usize } else { 0 }
+    }
+
+    /// Raises a target for the baseline.
+    #[inline]
+    pub(super) fn target(&self, wanted: Micros, is_read: bool, window: &Window) -> Micros {
+        raised(wanted, if is_read { self.reads.lowest } else { window.baseline.of(self.class) })
+    }
+
+    /// Whether a success has waited in a queue of the backend for a good part of its target.
+    #[inline]
+    pub(super) fn is_slow(&self, now: Micros, grant: Grant, window: &Window) -> bool {
+        grant.latency(now)
+            >= self.target(target_of_class(self.class).min(grant.target.into()) / 2, grant.is_read, window)
+    }
+
+    #[inline]
+    pub(super) fn oldest_since(&self) -> Option<Micros> {
+        Some(self.grants.front()?.as_ref()?.since)
+    }
+
+    /// Returns the permits that have to return.
+    pub(super) const fn set_drains(&mut self, drains: bool) -> u32 {
+        self.drains = drains;
+        if drains { self.in_flight } else { 0 }
+    }
+
+    /// `None` unless it is draining.
+    #[inline]
+    pub(super) fn drain_has_room(&self, now: Micros, window: &Window) -> Option<bool> {
+        self.drains.then(|| window.baseline.drain_has_room(now))?
+    }
+
+    /// Counts a new grant, and returns its number.
+    #[inline]
+    pub(super) fn add(&mut self, now: Micros, is_read: bool, window: &mut Window) -> u64 {
+        let rows = if is_read { 0 } else { (self.mean_rows + 0.5) as u16 };
+        self.grants.push_back(Some(Counted { since: now, is_read, rows }));
+        self.in_flight += 1;
+        self.set_rows_in_flight(self.rows_in_flight + u32::from(rows), window);
+        if self.drains {
+            window.baseline.add_to_drain();
+        }
+        self.first_grant + self.grants.len() as u64 - 1
+    }
+
+    #[inline]
+    pub(super) fn finish(&mut self, now: Micros, grant: Grant, outcome: WorkOutcome, window: &mut Window) {
+        let latency = grant.latency(now);
+        self.uncount(grant.number, window);
+        self.uncount_overtaken(now, grant, outcome, window);
+        match outcome {
+            // No drain corrects this baseline, so it must not jump during a flood.
+            WorkOutcome::Succeeded { .. } if grant.is_read => self.reads.record(now, latency, grant.is_prompt),
+            WorkOutcome::Succeeded { rows } => {
+                let samples = if replace(&mut self.has_committed, true) { ROW_SAMPLES } else { 1.0 };
+                self.mean_rows += (f32::from(rows.max(1)) - self.mean_rows) / samples;
+                window.baseline.record(now, latency);
+            }
+            WorkOutcome::Other if !self.has_committed => self.mean_rows = 1.0,
+            WorkOutcome::Other => {}
+        }
+
+        let earned = self.earned(latency as f32, grant, outcome, window);
+        self.throughput.record(now, self.target(TARGET_MICROS, grant.is_read, window), earned);
+        if !grant.is_read {
+            window.record(now, latency, earned * self.mean_rows);
+        }
+    }
+
+    #[inline]
+    pub(super) fn uncount(&mut self, number: u64, window: &mut Window) {
+        let position = number.checked_sub(self.first_grant);
+        let Some(counted) = position.and_then(|it| self.grants.get_mut(it as usize)?.take()) else { return };
+        self.in_flight -= 1;
+        self.set_rows_in_flight(self.rows_in_flight - u32::from(counted.rows), window);
+        if self.drains {
+            window.baseline.remove_from_drain(counted.since);
+        }
+        while self.grants.pop_front_if(|grant| grant.is_none()).is_some() {
+            self.first_grant += 1;
+        }
+    }
+
+    /// Takes the commits that those of other queues have overtaken out of the member's window.
+    pub(super) fn release_stuck_rows(&mut self, now: Micros, window: &mut Window) {
+        let stuck = self.grants.iter_mut().flatten().take_while(|it| window.baseline.has_overtaken(now, it.since));
+        let rows: u32 = stuck.map(|counted| u32::from(take(&mut counted.rows))).sum();
+        self.set_rows_in_flight(self.rows_in_flight - rows, window);
+    }
+
+    #[inline]
+    fn set_rows_in_flight(&mut self, rows: u32, window: &mut Window) {
+        let held = window.held_by(self.class);
+        held.rows = held.rows + rows - self.rows_in_flight;
+        held.queues = held.queues + u32::from(rows > 0) - u32::from(self.rows_in_flight > 0);
+        self.rows_in_flight = rows;
+    }
+
+    /// The fraction of a permit that the return of one adds to the throughput.
+    #[inline]
+    fn earned(&self, latency: f32, grant: Grant, outcome: WorkOutcome, window: &Window) -> f32 {
+        let target = self.target(grant.target.into(), grant.is_read, window) as f32;
+        // The second factor is for a backend that completes the whole window in one batch. Without it, the window
+        // would grow at any latency.
+        let earned = (target / self.target(TARGET_MICROS, grant.is_read, window) as f32 * (target / latency)).min(1.0);
+        if outcome != WorkOutcome::Other && !grant.is_read {
+            return earned;
+        }
+        earned * (GAIN_WITHOUT_COMMIT * latency / target.min(target_of_class(self.class) as f32)).min(1.0)
+    }
+
+    /// Work that has taken twice as long as a later success does not wait in the same queue of the backend. A change
+    /// that has needed no commit proves less. But others like it must not wait for commits that have missed their target.
+    #[inline]
+    fn uncount_overtaken(&mut self, now: Micros, later: Grant, outcome: WorkOutcome, window: &mut Window) {
+        let min_age = match outcome {
+            WorkOutcome::Succeeded { .. } => MIN_STUCK,
+            WorkOutcome::Other if later.is_read || self.class != Class::Call => return,
+            WorkOutcome::Other => self.target(later.target.into(), false, window),
+        };
+        while let Some(Some(oldest)) = self.grants.front()
+            && now - oldest.since > min_age.max(2 * later.latency(now))
+            && (oldest.is_read || !later.is_read)
+        {
+            self.uncount(self.first_grant, window);
+        }
+    }
+}

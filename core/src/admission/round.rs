@@ -1,0 +1,120 @@
+//! Measures the throughput of a queue in *rounds*, and predicts from it whether calls will miss their deadlines.
+//!
+//! A round begins and ends with a slow success of the queue itself. It counts only if the backend has limited the queue
+//! throughout. Otherwise the throughput would be that of the callers, or of a window that is still growing. A queue that
+//! sheds would then take its own shedding for a reason to continue.
+
+use super::waiters::{Waiter, Waiters};
+use super::work::{Deadline, Micros};
+
+/// An overloaded queue allows a wait of a tenth of the timeout, but at most this.
+const MAX_SHORT_WAIT: Micros = 250_000;
+
+/// A queue is not overloaded until a call has waited for this fraction of the timeout. One slow round says little about
+/// a long timeout.
+const MIN_WAIT_DIVISOR: Micros = 10;
+
+/// A queue stays overloaded for this long after a round in which it was.
+const OVERLOAD_LIFETIME: Micros = 2_500_000;
+
+/// The part of a round for which a saturated queue has waiters, in percent. One that sheds has them less often.
+const WAITING_PERCENT: Micros = 90;
+const WAITING_PERCENT_WHEN_SHEDDING: Micros = 30;
+
+#[derive(Debug, Default)]
+pub(super) struct Round {
+    /// `None` until the next slow success.
+    began: Option<Micros>,
+    waiters_at_start: usize,
+    /// The time during which the queue had waiters.
+    pub(super) waited: Micros,
+    /// The slow successes, less the others.
+    pub(super) slow: i64,
+    pub(super) admitted: u64,
+    pub(super) shed: u64,
+}
+
+/// How an overloaded queue limits its waiters.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Overload {
+    pub(super) until: Micros,
+    pub(super) max_waiters: usize,
+    /// The time that a call needs after it has got its permit.
+    latency: Micros,
+    /// The shortest timeout among the calls that would have missed their deadlines.
+    pub(super) timeout: Micros,
+}
+
+impl Round {
+    pub(super) fn begin(now: Micros, waiters: usize) -> Self {
+        Self { began: Some(now), waiters_at_start: waiters, ..Self::default() }
+    }
+
+    /// 0 before it has begun.
+    pub(super) fn length(&self, now: Micros) -> Micros {
+        now - self.began.unwrap_or(now)
+    }
+
+    pub(super) const fn has_begun(&self) -> bool {
+        self.began.is_some()
+    }
+
+    /// Whether the backend has limited the queue so far.
+    pub(super) fn is_saturated(&self, now: Micros) -> bool {
+        let percent = if self.has_shed() { WAITING_PERCENT_WHEN_SHEDDING } else { WAITING_PERCENT };
+        self.has_begun() && self.slow > 0 && 100 * self.waited >= percent * self.length(now)
+    }
+
+    /// A queue that keeps few waiters also sheds some calls of a load that fits, so those do not count.
+    pub(super) const fn has_shed(&self) -> bool {
+        4 * self.shed > self.admitted
+    }
+
+    /// Whether the queue is working off a burst.
+    pub(super) const fn has_caught_up(&self, waiters: usize) -> bool {
+        waiters < self.waiters_at_start * 3 / 4 && !self.has_shed()
+    }
+
+    /// The shortest timeout that a call will miss, or would at the end of the next round if the queue keeps growing.
+    pub(super) fn missed_timeout<T>(&self, now: Micros, latency: Micros, waiters: &Waiters<T>) -> Option<Micros> {
+        let time_for = |calls: usize| calls as Micros * self.length(now) / self.admitted.max(1) + latency;
+        let calls = || waiters.iter().filter(|waiter| waiter.deadline.is_some());
+        let deadlines = || waiters.iter().filter_map(|waiter| waiter.deadline);
+        let growth = waiters.len().saturating_sub(self.waiters_at_start).min(calls().count());
+        let total = time_for(growth + calls().map(|waiter| 1 + waiter.behind).sum::<usize>());
+        let missed =
+            deadlines().enumerate().filter(|(ahead, it)| now + time_for(*ahead) > it.end || total > it.timeout());
+        let timeout = missed.map(|(_, deadline)| deadline.timeout()).min()?;
+        let longest_wait = deadlines().map(|it| now.saturating_sub(it.begin)).max()?;
+        (longest_wait >= timeout / MIN_WAIT_DIVISOR).then_some(timeout)
+    }
+
+    /// Keeps as many waiters as this round has admitted in a short wait.
+    pub(super) fn overload(&self, now: Micros, latency: Micros, timeout: Micros) -> Overload {
+        let overload = Overload { until: now + OVERLOAD_LIFETIME, max_waiters: 0, latency, timeout };
+        let max_waiters = (self.admitted.max(1) * overload.short_wait()).div_ceil(self.length(now));
+        Overload { max_waiters: max_waiters as usize, ..overload }
+    }
+}
+
+impl Overload {
+    /// Activations share a queue, whatever their timeouts.
+    pub(super) const fn affects(self, deadline: Deadline) -> bool {
+        deadline.timeout() / 4 <= self.timeout
+    }
+
+    pub(super) fn short_wait(self) -> Micros {
+        (self.timeout / 10).clamp(1, MAX_SHORT_WAIT)
+    }
+
+    pub(super) fn has_waited_long<T>(self, now: Micros, waiter: &Waiter<T>) -> bool {
+        now - waiter.since > self.short_wait()
+    }
+
+    /// Whether a call could not be answered in time. One that has just arrived gets its chance.
+    pub(super) fn is_too_late(self, now: Micros, deadline: Deadline) -> bool {
+        let with_margin = self.latency * 3 / 2;
+        let most_of_timeout = deadline.timeout() - deadline.timeout() / 4;
+        now + with_margin.min(most_of_timeout) > deadline.end
+    }
+}
