@@ -42,9 +42,7 @@ pub use self::error::{ErrorCode, GrainError};
 pub(crate) use self::keyed::KeyedCall;
 use self::metadata::{MetadataKey, MetadataValue};
 pub(crate) use self::reserved::{Purpose, Reserved, ReservedReply};
-pub(crate) use self::running::{
-    CallMode, Deadline, EarlierCommits, Origin, Queries, RefusedKey, Running, is_same_activation,
-};
+pub(crate) use self::running::{CallMode, Deadline, EarlierCommits, Origin, RefusedKey, Running, is_same_activation};
 use self::trace::w3c;
 
 /// A protobuf message that is sent with its name, for example to a topic. Implemented for every type that implements

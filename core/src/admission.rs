@@ -164,15 +164,24 @@ impl<T> Admission<T> {
         if let Some(grant) = self.try_request(now, work) {
             return Decision::Granted(grant);
         }
-        let now = self.advance(now);
-        if self.update_for(now, work, |queue, window| queue.sheds(now, work, behind, window)) {
-            self.note_overload(now);
+        if self.sheds(now, work, behind) {
             return Decision::Shed;
         }
+        let now = self.advance(now);
         let id = WaiterId { queue: work.queue(), number: NEW_WORK + self.sequence };
         self.update_for(now, work, |queue, _| queue.push(now, id.number, Waiter::new(now, work, behind, waiter)));
         self.backlogged.insert(id.queue);
         Decision::Queued(id)
+    }
+
+    /// Sheds a call if its queue has no place for another waiter.
+    pub fn sheds(&mut self, now: Timestamp, work: &Work<'_>, behind: usize) -> bool {
+        let now = self.advance(now);
+        let sheds = self.update_for(now, work, |queue, window| queue.sheds(now, work, behind, window));
+        if sheds {
+            self.note_overload(now);
+        }
+        sheds
     }
 
     /// Whether the queue of a call sheds calls.
@@ -285,14 +294,16 @@ impl<T> Admission<T> {
     #[inline]
     fn advance(&mut self, now: Timestamp) -> Micros {
         self.now = self.now.max(micros(now));
-        if self.window.baseline.advance(self.now, !self.backlogged.is_empty()) {
-            self.begin_drain(self.now);
+        if self.window.baseline.advance(self.now) {
+            self.begin_period(self.now);
         }
         self.now
     }
 
     #[cold]
-    fn begin_drain(&mut self, now: Micros) {
+    fn begin_period(&mut self, now: Micros) {
+        let has_backlog = self.queues.values().any(|queue| queue.waiting() > 0 && queue.delays_commits());
+        self.window.baseline.begin_period(has_backlog);
         if self.queues.values().any(|queue| queue.needs_drain(now, &self.window)) {
             let permits = self.queues.values_mut().map(|queue| queue.join_drain(now, &self.window)).sum();
             self.window.baseline.begin_drain(now, permits);

@@ -78,7 +78,8 @@ pub(crate) struct Running {
     pub(crate) is_local: bool,
     /// Set during a turn that would delay changes which need no backend. Its reads fail in a known outage.
     pub(crate) fails_in_outage: bool,
-    pub(crate) queries: Queries,
+    /// Set once a query of a read or of a change in memory has got its permit.
+    pub(crate) has_queried: bool,
     /// The message of the last panic. Operators can see it, but callers cannot.
     pub(crate) panic: String,
     /// Set during a job.
@@ -116,14 +117,6 @@ pub(crate) enum EarlierCommits {
     Stored,
     /// A commit failed, which invalidates all turns that ran after it.
     Failed,
-}
-
-/// What admission control has decided about the SQL queries of a read, or of a change in memory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Queries {
-    None,
-    Admitted,
-    Shed,
 }
 
 /// What the sender of a message waits for.
@@ -169,7 +162,7 @@ impl Running {
             is_read: false,
             is_local: false,
             fails_in_outage: false,
-            queries: Queries::None,
+            has_queried: false,
             panic: String::new(),
             job: None,
             job_depth: 0,
@@ -248,14 +241,14 @@ impl Running {
         RUNNING.with_borrow(|running| running.as_ref().is_some_and(|running| running.is_read))
     }
 
-    pub(crate) fn queries() -> Queries {
-        RUNNING.with_borrow(|running| running.as_ref().map_or(Queries::None, |running| running.queries))
+    pub(crate) fn has_queried() -> bool {
+        RUNNING.with_borrow(|running| running.as_ref().is_some_and(|running| running.has_queried))
     }
 
-    pub(crate) fn set_queries(queries: Queries) {
+    pub(crate) fn note_query() {
         RUNNING.with_borrow_mut(|running| {
             if let Some(running) = running {
-                running.queries = queries;
+                running.has_queried = true;
             }
         });
     }

@@ -37,8 +37,8 @@ pub(super) struct Baseline {
     /// The time of the latest input.
     now: Micros,
     /// Until these times, calls and background work exceed the capacity.
-    calls_saturated_until: Micros,
-    background_saturated_until: Micros,
+    calls_exceed_until: Micros,
+    background_exceeds_until: Micros,
     drain: Drain,
 }
 
@@ -69,22 +69,22 @@ impl Baseline {
             (Some(current), Some(previous)) => current.min(previous),
             (current, previous) => current.or(previous).unwrap_or_default(),
         };
-        if self.is_saturated(class) { lowest } else { lowest.max(self.latency.lowest) }
+        if self.exceeds_capacity(class) { lowest } else { lowest.max(self.latency.lowest) }
     }
 
     #[inline]
-    pub(super) const fn is_saturated(&self, class: Class) -> bool {
+    pub(super) const fn exceeds_capacity(&self, class: Class) -> bool {
         let is_background = matches!(class, Class::Background);
-        self.now < if is_background { self.background_saturated_until } else { self.calls_saturated_until }
+        self.now < if is_background { self.background_exceeds_until } else { self.calls_exceed_until }
     }
 
     /// Notes that a class exceeds the capacity. That is assumed to last through the next drain. Background
     /// work gets only its share beside a flood of calls, whatever its own backlog.
-    pub(super) const fn note_saturation(&mut self, class: Class) {
+    pub(super) const fn note_excess(&mut self, class: Class) {
         let until = self.now + PERIOD * 5 / 4;
-        self.background_saturated_until = until;
+        self.background_exceeds_until = until;
         if !matches!(class, Class::Background) {
-            self.calls_saturated_until = until;
+            self.calls_exceed_until = until;
         }
     }
 
@@ -93,7 +93,7 @@ impl Baseline {
         since < self.last_began && now - since > TARGET_MICROS.max(2 * self.recent)
     }
 
-    /// Whether the queue of the backend accounts for more of the latency than the target allows for a high baseline.
+    /// Whether recent commits take three times the baseline. A target that follows the baseline causes less.
     pub(super) fn is_mostly_queueing(&self) -> bool {
         self.recent >= 3 * self.of(Class::Call)
     }
@@ -106,19 +106,19 @@ impl Baseline {
         self.current = Some(self.current.map_or(latency, |lowest| lowest.min(latency)));
     }
 
-    /// Returns whether a new period has begun.
+    /// Returns whether the period has ended.
     #[inline]
-    pub(super) fn advance(&mut self, now: Micros, has_backlog: bool) -> bool {
+    pub(super) const fn advance(&mut self, now: Micros) -> bool {
         self.now = now;
-        if now < self.end_of_period {
-            return false;
-        }
-        self.end_of_period += (now - self.end_of_period + 1).next_multiple_of(PERIOD);
+        now >= self.end_of_period
+    }
+
+    pub(super) fn begin_period(&mut self, has_backlog: bool) {
+        self.end_of_period += (self.now - self.end_of_period + 1).next_multiple_of(PERIOD);
         // With a backlog and without a drain, all commits may have waited.
-        let is_reliable = !has_backlog || self.drain.until > 0 && now - self.drain.began < PERIOD * 3 / 2;
+        let is_reliable = !has_backlog || self.drain.commits > 0 && self.now - self.drain.began < PERIOD * 3 / 2;
         let kept = self.previous.filter(|_| !is_reliable || self.current.is_none());
         self.previous = self.current.take().into_iter().chain(kept).min();
-        true
     }
 
     pub(super) fn begin_drain(&mut self, now: Micros, permits: u32) {
@@ -136,11 +136,15 @@ impl Baseline {
         self.drain.permits += 1;
     }
 
-    /// `since` is the time at which the permit was granted.
     #[inline]
-    pub(super) const fn remove_from_drain(&mut self, since: Micros) {
+    pub(super) const fn remove_from_drain(&mut self) {
         self.drain.permits -= 1;
-        if self.drain.permits == 0 && since > self.drain.began {
+    }
+
+    /// Notes a commit of a draining queue, after its permit was removed.
+    #[inline]
+    pub(super) const fn record_in_drain(&mut self, began: Micros) {
+        if self.drain.permits == 0 && began > self.drain.began {
             self.drain.commits = self.drain.commits.saturating_add(1);
         }
     }

@@ -150,6 +150,9 @@ impl Permits {
                 let samples = if replace(&mut self.has_committed, true) { ROW_SAMPLES } else { 1.0 };
                 self.mean_rows += (f32::from(rows.max(1)) - self.mean_rows) / samples;
                 window.baseline.record(now, latency);
+                if self.drains {
+                    window.baseline.record_in_drain(grant.began);
+                }
             }
             WorkOutcome::Other if !self.has_committed => self.mean_rows = 1.0,
             WorkOutcome::Other => {}
@@ -169,7 +172,7 @@ impl Permits {
         self.in_flight -= 1;
         self.set_rows_in_flight(self.rows_in_flight - u32::from(counted.rows), window);
         if self.drains {
-            window.baseline.remove_from_drain(counted.since);
+            window.baseline.remove_from_drain();
         }
         while self.grants.pop_front_if(|grant| grant.is_none()).is_some() {
             self.first_grant += 1;

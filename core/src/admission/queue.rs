@@ -6,6 +6,8 @@
 //! | *congested* | a slow success while it is limited | 10 s later | suspended permits still count |
 //! | *saturated* | a [round](Round) that counts | two rounds later | it drains, and allows no bursts |
 //! | *overloaded* | a second one, if a call would be late | it is idle, or has not shed for 2.5 s | it keeps few waiters |
+//!
+//! A drain extends the last two states.
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -142,7 +144,12 @@ impl<T> Queue<T> {
     /// Whether more capacity would shorten its waits. It would not if most of the latency is the baseline.
     pub(super) fn lacks_capacity(&self, now: Micros, window: &Window) -> bool {
         let is_queueing = self.is_read || window.baseline.is_mostly_queueing();
-        self.is_saturated(now) && self.round.is_saturated(now) && is_queueing
+        self.is_saturated(now) && self.round.was_limited(now) && is_queueing
+    }
+
+    /// Loads do, whereas queries have connections of their own.
+    pub(super) fn delays_commits(&self) -> bool {
+        self.permits.has_committed || self.class == Class::Activation
     }
 
     pub(super) fn is_in_use(&self, now: Micros) -> bool {
@@ -279,7 +286,7 @@ impl<T> Queue<T> {
     pub(super) fn needs_drain(&self, now: Micros, window: &Window) -> bool {
         let causes_queue = if self.class == Class::Background {
             let has_backlog = self.is_saturated(now) || self.is_congested(now) && self.waiting() > 0;
-            has_backlog && !window.baseline.is_saturated(Class::Call)
+            has_backlog && !window.baseline.exceeds_capacity(Class::Call)
         } else {
             self.is_saturated(now)
         };
@@ -289,7 +296,7 @@ impl<T> Queue<T> {
     /// Decides whether it takes part in a drain. Returns the permits that then have to return.
     pub(super) fn join_drain(&mut self, now: Micros, window: &Window) -> u32 {
         // Its waiters would take the permits that the others return.
-        let has_backlog = self.waiting() > 0 && window.baseline.is_saturated(Class::Call);
+        let has_backlog = self.waiting() > 0 && window.baseline.exceeds_capacity(Class::Call);
         let causes_load = self.class == Class::Background || has_backlog || self.is_saturated(now);
         let drains = causes_load && self.permits.has_committed;
         if drains {
@@ -339,11 +346,10 @@ impl<T> Queue<T> {
             return;
         }
         let long_target = target.max(TARGET_MICROS);
-        if length <= MAX_ROUND_TARGETS * long_target && self.round.is_saturated(now) {
+        if length <= MAX_ROUND_TARGETS * long_target && self.round.was_limited(now) {
             let is_burst = self.class != Class::Background && self.round.has_caught_up(self.waiting());
-            // Loads delay commits too, whereas queries have connections of their own.
-            if (self.permits.has_committed || self.class == Class::Activation) && !is_burst {
-                window.baseline.note_saturation(self.class);
+            if self.delays_commits() && !is_burst {
+                window.baseline.note_excess(self.class);
             }
             if self.class != Class::Background && (self.is_saturated(now) || self.overload.is_some()) {
                 self.decide_overload(now, latency.min(2 * long_target), shed);

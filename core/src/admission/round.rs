@@ -60,7 +60,7 @@ impl Round {
     }
 
     /// Whether the backend has limited the queue so far.
-    pub(super) fn is_saturated(&self, now: Micros) -> bool {
+    pub(super) fn was_limited(&self, now: Micros) -> bool {
         let percent = if self.has_shed() { WAITING_PERCENT_WHEN_SHEDDING } else { WAITING_PERCENT };
         self.has_begun() && self.slow > 0 && 100 * self.waited >= percent * self.length(now)
     }

@@ -5,7 +5,8 @@ use core::mem::{replace, take};
 
 use super::work::{Deadline, Micros, Work};
 
-/// Is added to the number of a waiter that has not run yet, so that suspended work precedes it.
+/// Is added to the number of a waiter that has not run yet,
+/// so that suspended work precedes it, except in a probe.
 pub(super) const NEW_WORK: u64 = 1 << 63;
 
 #[derive(Debug)]

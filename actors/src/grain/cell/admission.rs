@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::Cell;
 use crate::call::storage_error::outage;
 use crate::call::{Envelope, KeyedCall, ReplyTo, Reserved, SHED};
-use crate::node::{AdmissionPermit, BackgroundTarget, Work};
+use crate::node::{AdmissionPermit, BackgroundTarget, Lane, Work};
 use crate::persistence::Driver;
 use crate::runtime::sync::lock;
 
@@ -157,7 +157,7 @@ impl Cell {
             None => Work::call(kind, &call.message, call.origin.deadline),
         };
         // Only the activation will show whether the grain serves from memory.
-        let candidates = [work, work.with_own_queue(keyed.is_some())];
+        let candidates = [work, work.in_lane(if keyed.is_some() { Lane::Commits } else { Lane::Shared })];
         candidates.into_iter().find(|work| self.context.cluster.original_node().admission.is_overloaded(*work))
     }
 

@@ -20,7 +20,7 @@ use super::mailbox::LoadShedder;
 use super::transactions::InternalStep;
 use super::user_code::{Execution, Handled, Interruption};
 use super::{AnyGrain, Cell, CellState, MAX_BURSTS, TaskExit, TaskStart};
-use crate::call::{Call, Envelope, GrainError, Origin, Queries, Reply, Running};
+use crate::call::{Call, Envelope, GrainError, Origin, Reply, Running};
 use crate::grain::settings::OnPanic;
 use crate::persistence::{Caller, TurnEnd};
 use crate::runtime::sync::lock;
@@ -259,7 +259,7 @@ impl Cell {
         if let Some(driver) = driver {
             let Origin { deadline, metadata, .. } = &message.origin;
             let is_one_way = deadline.is_none() && source == Source::Direct && !metadata.is_implicit();
-            running.queries = Queries::None;
+            running.has_queried = false;
             running.fails_in_outage = driver.pipeline.serves_from_memory() && !(is_one_way && driver.is_memory_grain());
         }
         running.origin.clone_from(&message.origin);

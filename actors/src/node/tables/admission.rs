@@ -56,7 +56,15 @@ pub(crate) struct Work<'a> {
     class: Class,
     deadline: Option<Deadline>,
     is_read: bool,
-    has_own_queue: bool,
+    lane: Lane,
+}
+
+/// Separates the work of a method whose other calls may only change memory, so that those do not wait behind it.
+#[derive(Clone, Copy)]
+pub(crate) enum Lane {
+    Shared,
+    Commits,
+    Queries,
 }
 
 /// Lets work use the storage backend. Dropping it returns the permit.
@@ -93,7 +101,7 @@ impl<'a> Work<'a> {
     pub(crate) const NO_KIND: &'static str = "";
 
     pub(crate) const fn call(kind: &'a str, method: &'a str, deadline: Option<Deadline>) -> Self {
-        Self { kind, method, class: Class::Call, deadline, is_read: false, has_own_queue: false }
+        Self { kind, method, class: Class::Call, deadline, is_read: false, lane: Lane::Shared }
     }
 
     pub(crate) const fn activation(kind: &'a str, deadline: Option<Deadline>) -> Self {
@@ -121,15 +129,14 @@ impl<'a> Work<'a> {
         Self { is_read: true, ..self }
     }
 
-    /// Separates the work of a method that always needs the backend from its calls that may only change memory.
-    pub(crate) const fn with_own_queue(self, has_own_queue: bool) -> Self {
-        Self { has_own_queue, ..self }
+    pub(crate) const fn in_lane(self, lane: Lane) -> Self {
+        Self { lane, ..self }
     }
 
     #[inline]
     fn id(self) -> MethodId {
         let hash = FxBuildHasher.hash_one((self.kind, self.method));
-        MethodId::new(if self.has_own_queue { !hash } else { hash })
+        MethodId::new(hash.rotate_left(8 * self.lane as u32))
     }
 }
 
@@ -180,10 +187,20 @@ impl Admission {
             }
         };
         if permit.is_none() {
-            self.statistics.shed_calls.fetch_add(1, Ordering::Relaxed);
-            self.statistics.dropped_calls.add(work.deadline);
+            self.count_shed(work);
         }
         permit
+    }
+
+    /// Sheds work that will [acquire](Self::acquire) its permit only after it has begun, if it would be shed now.
+    #[inline]
+    pub(crate) fn sheds<'a>(self: &Arc<Self>, work: impl Fn() -> Work<'a>) -> bool {
+        let sheds =
+            self.limits(&work) && self.update(|controller, now| controller.sheds(now, &self.describe(work()), 0));
+        if sheds {
+            self.count_shed(work());
+        }
+        sheds
     }
 
     /// Whether calls like this one are being shed.
@@ -204,6 +221,11 @@ impl Admission {
 
     pub(crate) fn report(self: &Arc<Self>) -> AdmissionReport {
         AdmissionReport::new(self.update(Controller::report), self.statistics.shed_calls.load(Ordering::Relaxed))
+    }
+
+    fn count_shed(&self, work: Work<'_>) {
+        self.statistics.shed_calls.fetch_add(1, Ordering::Relaxed);
+        self.statistics.dropped_calls.add(work.deadline);
     }
 
     #[inline]

@@ -9,8 +9,8 @@ use gristmill_storage::{Sql, SqlRow, StorageError};
 
 use super::GrainBackend;
 use crate::call::storage_error::{after_activation, outage};
-use crate::call::{Envelope, Queries, Running, SHED};
-use crate::node::{Admission, AdmissionPermit, Work};
+use crate::call::{Envelope, Running, SHED};
+use crate::node::{Admission, AdmissionPermit, Lane, Work};
 use crate::persistence::index_status::outdate_unknown;
 
 impl GrainBackend {
@@ -47,23 +47,23 @@ impl GrainBackend {
         self.rows_per_permit.load(Ordering::Relaxed)
     }
 
-    /// Queries the user's tables for a call that has begun without a permit, because it might have needed none. Only
-    /// its first query waits, or that one could be wasted.
+    /// Queries the user's tables for a call that has begun without a permit, because it might have needed none. Later
+    /// queries do not wait, because shedding one would waste the first.
     pub(crate) async fn query_when_admitted(&self, sql: &Sql) -> Result<Vec<SqlRow>, StorageError> {
         if !Running::has_activated() {
             return self.query(sql).await;
         }
         let method = Running::method().map(|running| running.method).unwrap_or_default();
-        let deadline = Running::caller_deadline();
-        let work = Work::call(&self.grain.kind, &method, deadline).read().with_own_queue(!Running::is_read());
-        let permit = if deadline.is_none() || Running::queries() == Queries::Admitted {
-            Some(self.admission().force_acquire(work))
+        let lane = if Running::is_read() { Lane::Shared } else { Lane::Queries };
+        let work = Work::call(&self.grain.kind, &method, Running::caller_deadline()).read().in_lane(lane);
+        let permit = if Running::has_queried() {
+            self.admission().force_acquire(work)
         } else {
-            self.admission().acquire(work, 0).await
+            let shed = || StorageError::Unavailable("too many queries of this method are waiting: retry later".into());
+            self.admission().acquire(work, 0).await.ok_or_else(shed)?
         };
-        Running::set_queries(if permit.is_some() { Queries::Admitted } else { Queries::Shed });
-        let shed = || StorageError::Unavailable("the queries of this method are overloaded: retry later".into());
-        self.select(sql, permit.ok_or_else(shed)?).await
+        Running::note_query();
+        self.select(sql, permit).await
     }
 
     /// Queries the user's tables. If that is slow, further calls of the running method wait for a permit.

@@ -36,6 +36,8 @@ pub(crate) enum Form {
 pub(crate) enum Lazy {
     /// A miss queries a table.
     MemoryChange,
+    /// The same with an idempotency key, which is stored.
+    KeyedMemoryChange,
     StoredChange,
     Read,
     /// A change of a memory grain, whose miss sends a durable call.
@@ -59,6 +61,7 @@ impl Form {
             Self::Miss(Lazy::MemoryChange | Lazy::Read) | Self::Flood(Flood::Query) => 0,
             Self::Plain | Self::FirstRead | Self::WriteBehind => 1,
             Self::Hit(Lazy::StoredChange) | Self::Miss(Lazy::StoredChange) => 1,
+            Self::Hit(Lazy::KeyedMemoryChange) | Self::Miss(Lazy::KeyedMemoryChange) => 2,
             Self::Keyed | Self::First | Self::Flood(Flood::Keyed | Flood::First) => 2,
             Self::Atomic | Self::Flood(Flood::Atomic) => 4,
             Self::Durable | Self::Miss(Lazy::Sender) | Self::Flood(Flood::Durable) => 6,
@@ -71,7 +74,7 @@ impl Form {
     pub(crate) const fn round_trips(self) -> u32 {
         match self {
             Self::Read | Self::WriteBehind | Self::Hit(Lazy::MemoryChange | Lazy::Read | Lazy::Sender) => 0,
-            Self::First | Self::Flood(Flood::First) | Self::Miss(Lazy::StoredChange) => 2,
+            Self::First | Self::Flood(Flood::First) | Self::Miss(Lazy::StoredChange | Lazy::KeyedMemoryChange) => 2,
             // A call may have to wait for the previous commit of its grain.
             Self::Queued | Self::Atomic | Self::Flood(Flood::Atomic) => 2,
             _ => 1,
@@ -102,7 +105,8 @@ impl Form {
         match self {
             Self::WriteBehind => TrackerClient::new(context, name).track().await,
             // A memory grain meets admission control only after it has used the database.
-            Self::Hit(Lazy::MemoryChange) | Self::Miss(Lazy::MemoryChange) => session.touch(true).await,
+            Self::Hit(Lazy::MemoryChange | Lazy::KeyedMemoryChange)
+            | Self::Miss(Lazy::MemoryChange | Lazy::KeyedMemoryChange) => session.touch(true).await,
             Self::Hit(Lazy::Sender) | Self::Miss(Lazy::Sender) => session.visit(true).await,
             Self::Flood(_) => CrowdClient::new(context, name).count().await.map(drop),
             _ => AccountClient::new(context, name).balance().await.map(drop),
@@ -139,6 +143,7 @@ impl Form {
             Self::WriteBehind => TrackerClient::new(context, name).track().deadline(timeout).await,
             Self::Hit(lazy) | Self::Miss(lazy) => match lazy {
                 Lazy::MemoryChange => session.touch(is_miss).deadline(timeout).await,
+                Lazy::KeyedMemoryChange => session.touch(is_miss).once(key).deadline(timeout).await,
                 Lazy::StoredChange => account.buy(is_miss).deadline(timeout).await,
                 Lazy::Read => account.quote(is_miss).deadline(timeout).await,
                 Lazy::Sender => session.visit(is_miss).deadline(timeout).await,

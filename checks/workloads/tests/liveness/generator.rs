@@ -12,7 +12,7 @@ use crate::scenario::{
     Arrivals, Callers, Fault, FaultKind, NEVER, RECOVERY, REPORT_RECOVERY, SECOND, Scenario, Speed, Traffic,
 };
 
-const HEALTHY: [Form; 15] = [
+const HEALTHY: [Form; 16] = [
     Form::Keyed,
     Form::Plain,
     Form::First,
@@ -25,6 +25,7 @@ const HEALTHY: [Form; 15] = [
     Form::FirstRead,
     Form::WriteBehind,
     Form::Hit(Lazy::MemoryChange),
+    Form::Hit(Lazy::KeyedMemoryChange),
     Form::Hit(Lazy::StoredChange),
     Form::Hit(Lazy::Read),
     Form::Hit(Lazy::Sender),

@@ -17,9 +17,9 @@ use crate::admin::AdminApi;
 use crate::database::{Database, LOCKED};
 use crate::form::{Flood, Form};
 use crate::grains::{MailerClient, TABLES, WorkerClient, kinds};
-use crate::journal::Journal;
+use crate::journal::{Call, Journal};
 use crate::rules::{self, Observed};
-use crate::scenario::{Arrivals, Callers, FaultKind, SECOND, Scenario, Stream, Traffic};
+use crate::scenario::{Arrivals, Callers, FaultKind, NEVER, SECOND, Scenario, Stream, Traffic};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -68,7 +68,7 @@ async fn perform<'a>(world: &World, scenario: &'a Scenario) -> Observed<'a> {
     let database = Database::new(scenario.speed);
     world.set_database_model(database.clone());
     let client = world.start(scenario.members, kinds(&journal)).await;
-    let sender = |(position, stream)| Sender::new(world, scenario, position, &stream);
+    let sender = |(position, stream)| Sender::new(world, position, &stream);
     let senders: Arc<[_]> = scenario.streams().into_iter().enumerate().map(sender).collect();
 
     let prepared = Arc::clone(&senders);
@@ -90,10 +90,11 @@ async fn perform<'a>(world: &World, scenario: &'a Scenario) -> Observed<'a> {
     }));
     tokio::select! {
         biased;
-        () = poll_problems(world, &journal, scenario.length) => {}
+        () = observe(world, &journal, scenario) => {}
         _ = async { tokio::join!(load, imports, std::future::pending::<()>()) } => {}
     }
-    let records = std::mem::take(&mut *journal.records());
+    let mut records = std::mem::take(&mut *journal.records());
+    records.calls.retain(|call| call.sent < scenario.length);
     Observed { scenario, records, usage: database.usage(scenario.length.as_secs()) }
 }
 
@@ -137,7 +138,16 @@ async fn import(context: &ClusterContext, items: u32, has_jobs: bool) {
     }
 }
 
-/// Returns when the run ends.
+/// Returns when the run has ended, and its healthy calls have their answers. The load continues until then.
+async fn observe(world: &World, journal: &Journal, scenario: &Scenario) {
+    poll_problems(world, journal, scenario.length).await;
+    let is_pending =
+        |call: &Call| call.stream < scenario.healthy.len() && call.sent < scenario.length && call.answer.is_none();
+    while journal.records().calls.iter().any(is_pending) {
+        sleep(SECOND / 10).await;
+    }
+}
+
 async fn poll_problems(world: &World, journal: &Journal, length: Duration) {
     let admin = AdminApi::new(world);
     while journal.now() < length {
@@ -148,12 +158,12 @@ async fn poll_problems(world: &World, journal: &Journal, length: Duration) {
 }
 
 impl Sender {
-    fn new(world: &World, scenario: &Scenario, position: usize, stream: &Stream<'_>) -> Self {
+    fn new(world: &World, position: usize, stream: &Stream<'_>) -> Self {
         let is_locked = stream.fault.is_some_and(|fault| matches!(fault.kind, FaultKind::LockedRows(_)));
         Self {
             stream: position,
             traffic: stream.traffic,
-            period: stream.fault.map_or(Duration::ZERO..scenario.length, |fault| fault.period.clone()),
+            period: stream.fault.map_or(Duration::ZERO..NEVER, |fault| fault.period.clone()),
             prefix: if is_locked { LOCKED.into() } else { position.to_string() },
             seed: world.random(0..u64::MAX),
         }

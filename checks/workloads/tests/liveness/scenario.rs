@@ -98,9 +98,10 @@ impl Scenario {
     }
 
     pub(crate) fn needs_tables(&self) -> bool {
-        self.streams()
-            .iter()
-            .any(|stream| stream.traffic.runs_queries() || stream.traffic.form == Form::Hit(Lazy::MemoryChange))
+        self.streams().iter().any(|stream| {
+            stream.traffic.runs_queries()
+                || matches!(stream.traffic.form, Form::Hit(Lazy::MemoryChange | Lazy::KeyedMemoryChange))
+        })
     }
 
     /// The time that the database needs for one burst of each healthy stream.
@@ -136,7 +137,8 @@ impl Traffic {
     pub(crate) const fn runs_queries(self) -> bool {
         matches!(
             self.form,
-            Form::Miss(Lazy::MemoryChange | Lazy::StoredChange | Lazy::Read) | Form::Flood(Flood::Query)
+            Form::Miss(Lazy::MemoryChange | Lazy::KeyedMemoryChange | Lazy::StoredChange | Lazy::Read)
+                | Form::Flood(Flood::Query)
         )
     }
 

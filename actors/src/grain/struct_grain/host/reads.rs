@@ -24,7 +24,7 @@ use super::presence;
 use crate::call::outcome::Outcome;
 use crate::call::queued_read::{QueuedRead, Reads};
 use crate::call::trace::{Relation, Side};
-use crate::call::{Call, Envelope, ErrorCode, GrainError, Queries, Refused, Running};
+use crate::call::{Call, Envelope, ErrorCode, GrainError, Refused, Running};
 use crate::grain::stream::Outlet;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::context::abandoned;
@@ -114,13 +114,14 @@ impl Activation {
         let mut registration = None;
         let mut read = pin!(async {
             let view = &**self.view.wait().await;
+            self.check_overload(envelope)?;
             let snapshot = self.driver.readable_snapshot().await.ok_or_else(Driver::stopping)?;
-            match method.shape {
+            Ok(match method.shape {
                 Shape::Stream => {
                     self.run(method, envelope, begun, Box::pin(self.open_stream(snapshot, method, envelope))).await
                 }
                 _ => self.run(method, envelope, begun, self.read(view, &snapshot, method, envelope)).await,
-            }
+            })
         });
 
         let deadline = envelope.origin.deadline.map_or_else(Instant::now, |deadline| deadline.end);
@@ -144,6 +145,14 @@ impl Activation {
             Poll::Ready(Err(self.failure(envelope, Instant::now()).unwrap_or_else(Driver::stopping)))
         })
         .await
+    }
+
+    /// A read waits only in its query. But if the queries of its method are overloaded, it is shed before it has run.
+    fn check_overload(&self, envelope: &Envelope) -> Result<(), Failure> {
+        if self.driver.backend.admission().sheds(|| self.driver.backend.work_of(envelope).read()) {
+            return Err(self.driver.backend.failure_of_shed_call());
+        }
+        Ok(())
     }
 
     fn count_if_timed_out(&self, envelope: &Envelope, begun: Instant, now: Instant) {
@@ -201,30 +210,24 @@ impl Activation {
         Ok(self.announce_record(opened))
     }
 
-    /// Runs the code of a method in the context of its call, and catches its panics. If it fails after its query was
-    /// shed, the call counts as shed.
+    /// Runs the code of a method in the context of its call, and catches its panics.
     async fn run(
         &self,
         method: &Method,
         envelope: &Envelope,
         since: Instant,
         code: impl Future<Output = Answer>,
-    ) -> Result<Answer, Failure> {
+    ) -> Answer {
         let begun = self.context.begin_call(since);
-        if let Err(denial) = method.check_caller(|| envelope.origin.metadata.is_own()) {
-            return Ok(Err(denial));
-        }
+        method.check_caller(|| envelope.origin.metadata.is_own())?;
         if self.is_missing_for(envelope) {
-            return Ok(Err(not_found()));
+            return Err(not_found());
         }
 
         let mut running = self.enter(envelope);
         let mut code = pin!(AssertUnwindSafe(code).catch_unwind());
         let ended = poll_fn(|cx| Running::run(&mut running, method.name, || code.as_mut().poll(cx))).await;
-        if matches!(ended, Ok(Err(_))) && running.as_ref().is_some_and(|running| running.queries == Queries::Shed) {
-            return Err(self.driver.backend.failure_of_shed_call());
-        }
-        Ok(self.leave(envelope, begun, running, ended))
+        self.leave(envelope, begun, running, ended)
     }
 
     /// Creates the context in which a read runs.

@@ -1,4 +1,4 @@
-//! The defects that the liveness workload must find. Each removes a rule of `core/src/admission.rs`.
+//! The defects that the liveness workload must find. Each removes a rule of admission control.
 
 use crate::table::Defect;
 
@@ -19,13 +19,43 @@ pub(crate) const DEFECTS: &[Defect] = &[
         text: "self.background.rows < self.calls.rows.max(FLOOR)",
         replacement: "!$ON && $0",
     },
-    // A commit that hangs keeps its permit.
+    // The window counts permits, whatever their commits write.
     Defect {
-        name: "NoOvertaking",
+        name: "EqualPermits",
         rule: "isolation",
         file: "core/src/admission/permits.rs",
-        text: "self.uncount_overtaken(now, grant, outcome, window);",
-        replacement: "if !$ON { $0 }",
+        text: "(self.mean_rows + 0.5) as u16",
+        replacement: "if $ON { 1 } else { $0 }",
+    },
+    // A queue that sheds takes its low throughput for the capacity of the backend.
+    Defect {
+        name: "SheddingRenews",
+        rule: "recovery",
+        file: "core/src/admission/round.rs",
+        text: "self.slow > 0 && 100 * self.waited >= percent * self.length(now)",
+        replacement: "($ON || $0)",
+    },
+    Defect {
+        name: "SheddingRenews",
+        rule: "recovery",
+        file: "core/src/admission/queue.rs",
+        text: "!self.permits.is_slow(now, grant, window)",
+        replacement: "!$ON && $0",
+    },
+    Defect {
+        name: "SheddingRenews",
+        rule: "recovery",
+        file: "core/src/admission/queue.rs",
+        text: "self.permits.in_flight == 0 && self.waiting() == 0",
+        replacement: "!$ON && $0",
+    },
+    // The queries of a change in memory use the permits of its method.
+    Defect {
+        name: "SharedLane",
+        rule: "isolation",
+        file: "actors/src/persistence/backend/admission.rs",
+        text: "if Running::is_read()",
+        replacement: "$0 || $ON",
     },
     // Slow commits raise the baseline only after two periods.
     Defect {

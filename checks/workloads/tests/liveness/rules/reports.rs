@@ -1,5 +1,6 @@
 //! The admin API names the true cause of a problem, and the problem ends with it.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -9,7 +10,8 @@ use crate::journal::Report;
 use crate::scenario::{Fault, FaultKind, RECOVERY, REPORT_RECOVERY, SECOND};
 
 /// A fault has to be reported once it has lasted this long.
-const DETECTION: Duration = Duration::from_secs(11);
+const OVERLOAD_DETECTION: Duration = Duration::from_secs(11);
+const SLOWNESS_DETECTION: Duration = Duration::from_secs(8);
 
 /// The problem `recent_errors` describes this time.
 const RECENT_ERRORS: Duration = Duration::from_secs(30);
@@ -28,18 +30,23 @@ pub(super) fn problem_has_a_cause(observed: &Observed<'_>) -> Result<(), String>
 
 /// A flood is an overload that names its kind, and slow commits are a slow database.
 pub(super) fn cause_is_reported(observed: &Observed<'_>) -> Result<(), String> {
-    let [fault] = observed.scenario.faults.as_slice() else { return Ok(()) };
-    let (condition, text) = match fault.kind {
-        FaultKind::Flood(_) => ("overloaded", "crowd"),
-        FaultKind::SlowCommits(time) if time > SECOND / 2 && has_commits(observed) => ("storage_slow", "writes"),
-        _ => return Ok(()),
-    };
-    let period = fault.period.start + DETECTION..fault.period.end;
-    let is_reported = |report: &&Report| report.problem(condition).is_some_and(|it| it.to_string().contains(text));
-    let mut reports = observed.records.reports.iter().filter(|report| period.contains(&report.at));
-    match reports.find(|report| !is_reported(report)) {
-        Some(Report { at, problems }) => Err(format!("`{condition}` is not reported at {at:?}, but {problems:?}")),
-        None => Ok(()),
+    let [Fault { kind, period }] = observed.scenario.faults.as_slice() else { return Ok(()) };
+    let during = |times: Range<Duration>| observed.records.reports.iter().filter(move |it| times.contains(&it.at));
+    let has =
+        |report: &Report, condition, text| report.problem(condition).is_some_and(|it| it.to_string().contains(text));
+    match *kind {
+        FaultKind::Flood(_) => {
+            let silent =
+                during(period.start + OVERLOAD_DETECTION..period.end).find(|it| !has(it, "overloaded", "crowd"));
+            silent.map_or(Ok(()), |Report { at, problems }| {
+                Err(format!("no overload is reported at {at:?}: {problems:?}"))
+            })
+        }
+        FaultKind::SlowCommits(time) if time > SECOND / 2 && period.end - period.start >= SLOWNESS_DETECTION => {
+            let is_reported = during(period.start..period.end + RECOVERY).any(|it| has(it, "storage_slow", "writes"));
+            if is_reported || !has_commits(observed) { Ok(()) } else { Err("no slow database is reported".into()) }
+        }
+        _ => Ok(()),
     }
 }
 

@@ -68,9 +68,14 @@ pub(in crate::backend::postgres) async fn alone(
     order: Order,
     limit: usize,
 ) -> Result<Rows, StorageError> {
-    let query = if order == Order::Ascending { &queries::FIRST_ROWS } else { &queries::LAST_ROWS };
+    /// It needs no function, because a single server batches these scans.
+    const FIRST: &str = "SELECT key, value FROM gristmill_rows WHERE key >= $1 AND key < $2 ORDER BY key LIMIT $3";
     let values = vec![bytes(keys.start), bytes(keys.end), number(clamp_limit(limit))];
-    let rows = database.execute(Scope::Shards, planner.statement(query, values)).await?.rows;
+    let statement = match order {
+        Order::Ascending => Statement::read(FIRST, values),
+        Order::Descending => planner.statement(&queries::LAST_ROWS, values),
+    };
+    let rows = database.execute(Scope::Shards, statement).await?.rows;
     Ok(rows.iter().map(key_and_value).collect())
 }
 

@@ -44,15 +44,6 @@ pub(in crate::backend::postgres) const AWAIT_COMMITS: Query = Query {
         LATERAL (SELECT FROM gristmill_state WHERE kind = k AND identity = i FOR SHARE) AS found",
 };
 
-/// It has no function, because a single server batches these scans.
-pub(in crate::backend::postgres) const FIRST_ROWS: Query = Query {
-    function: "gristmill_first_rows_1",
-    parameters: "BYTEA, BYTEA, BIGINT",
-    columns: "key BYTEA, value BYTEA",
-    access: Access::Read,
-    text: "SELECT key, value FROM gristmill_rows WHERE key >= $1 AND key < $2 ORDER BY key LIMIT $3",
-};
-
 pub(in crate::backend::postgres) const LAST_ROWS: Query = Query {
     function: "gristmill_last_rows_1",
     parameters: "BYTEA, BYTEA, BIGINT",

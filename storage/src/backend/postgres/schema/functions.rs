@@ -10,7 +10,8 @@ use crate::backend::postgres::index;
 /// The name of a function, with its parameters and body.
 pub(super) type Function = (&'static str, &'static str);
 
-/// The comment in the body of a function that replaces the one of versions 0.1.2 to 0.1.5.
+/// The comment in the body of a function that replaces the one of versions 0.1.2 to 0.1.5. A later revision has to
+/// keep it, or members of this version would replace that.
 pub(super) const REVISION: &str = "-- revision 2";
 
 /// The functions that are used together.
