@@ -61,12 +61,12 @@ impl Form {
             Self::Miss(Lazy::MemoryChange | Lazy::Read) | Self::Flood(Flood::Query) => 0,
             Self::Plain | Self::FirstRead | Self::WriteBehind => 1,
             Self::Hit(Lazy::StoredChange) | Self::Miss(Lazy::StoredChange) => 1,
-            Self::Hit(Lazy::KeyedMemoryChange) | Self::Miss(Lazy::KeyedMemoryChange) => 2,
+            Self::Hit(Lazy::KeyedMemoryChange) | Self::Miss(Lazy::KeyedMemoryChange) => 4,
             Self::Keyed | Self::First | Self::Flood(Flood::Keyed | Flood::First) => 2,
             Self::Atomic | Self::Flood(Flood::Atomic) => 4,
             Self::Durable | Self::Miss(Lazy::Sender) | Self::Flood(Flood::Durable) => 6,
             Self::Scheduled | Self::Published => 10,
-            Self::Queued => 12,
+            Self::Queued => 26,
         }
     }
 

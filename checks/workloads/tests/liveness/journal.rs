@@ -17,7 +17,7 @@ pub(crate) struct Journal {
 }
 
 /// All times are counted from the start of the load.
-#[derive(Default)]
+#[derive(Default, Clone)]
 pub(crate) struct Records {
     origin: Duration,
     pub(crate) calls: Vec<Call>,
@@ -29,6 +29,7 @@ pub(crate) struct Records {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct CallId(usize);
 
+#[derive(Clone)]
 pub(crate) struct Call {
     /// Its position in [`Scenario::streams`](crate::scenario::Scenario::streams).
     pub(crate) stream: usize,
@@ -38,12 +39,14 @@ pub(crate) struct Call {
     pub(crate) completed: Option<Duration>,
 }
 
+#[derive(Clone)]
 pub(crate) struct Answer {
     pub(crate) at: Duration,
     pub(crate) error: Option<RequestError>,
 }
 
 /// The problems of the admin API.
+#[derive(Clone)]
 pub(crate) struct Report {
     pub(crate) at: Duration,
     pub(crate) problems: Vec<Value>,

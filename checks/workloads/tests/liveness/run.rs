@@ -93,7 +93,7 @@ async fn perform<'a>(world: &World, scenario: &'a Scenario) -> Observed<'a> {
         () = observe(world, &journal, scenario) => {}
         _ = async { tokio::join!(load, imports, std::future::pending::<()>()) } => {}
     }
-    let mut records = std::mem::take(&mut *journal.records());
+    let mut records = journal.records().clone();
     records.calls.retain(|call| call.sent < scenario.length);
     Observed { scenario, records, usage: database.usage(scenario.length.as_secs()) }
 }

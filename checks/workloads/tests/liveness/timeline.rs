@@ -19,9 +19,12 @@ pub(crate) fn describe(observed: &Observed<'_>) -> String {
             let slowest = latencies.max().unwrap_or_default().as_millis();
             write!(text, " | {:3} {failed:3} {slowest:5}", of_stream().count()).unwrap();
         }
-        let reports = observed.records.reports.iter().filter(|report| report.at.as_secs() == second);
-        let conditions = reports.flat_map(|report| &report.problems).filter_map(|it| it["condition"].as_str());
+        let mut reports = observed.records.reports.iter().filter(|report| report.at.as_secs() == second);
+        let conditions = reports.clone().flat_map(|report| &report.problems).filter_map(|it| it["condition"].as_str());
         writeln!(text, " | {}", Vec::from_iter(conditions).join(" ")).unwrap();
+        if let Some(overload) = reports.find_map(|report| report.problem("overloaded")) {
+            writeln!(text, "    {}", overload["effect"]).unwrap();
+        }
     }
     text
 }

@@ -13,14 +13,21 @@ use crate::scenario::{Fault, FaultKind, RECOVERY, REPORT_RECOVERY, SECOND};
 const OVERLOAD_DETECTION: Duration = Duration::from_secs(11);
 const SLOWNESS_DETECTION: Duration = Duration::from_secs(8);
 
+/// The median latency from which the database counts as slow.
+const SLOW: Duration = Duration::from_millis(250);
+
 /// The problem `recent_errors` describes this time.
 const RECENT_ERRORS: Duration = Duration::from_secs(30);
 
 /// Each problem has a current or recent fault. Only a lack of capacity is an overload.
 pub(super) fn problem_has_a_cause(observed: &Observed<'_>) -> Result<(), String> {
     let faults = &observed.scenario.faults;
+    // In a batch, a commit may first wait for the one before.
+    let is_slow = 2 * observed.scenario.speed.latency + observed.scenario.time_of_bursts() > SLOW;
     for Report { at, problems } in &observed.records.reports {
-        let has_cause = |problem: &&Value| faults.iter().any(|fault| explains(observed, fault, problem, *at));
+        let has_cause = |problem: &&Value| {
+            is_slow && problem["condition"] == "storage_slow" || faults.iter().any(|fault| explains(observed, fault, problem, *at))
+        };
         if let Some(problem) = problems.iter().find(|problem| !has_cause(problem)) {
             return Err(format!("no fault explains this at {at:?}: {problem}"));
         }
