@@ -51,7 +51,7 @@ use self::queue::Queue;
 pub use self::queue::{PROBE_INTERVAL, QueueReport};
 use self::waiters::{NEW_WORK, Waiter};
 pub use self::window::TARGET;
-use self::window::Window;
+use self::window::{TARGET_MICROS, Window};
 pub use self::work::{Class, Deadline, Grant, MethodId, WaiterId, Work, WorkOutcome};
 use self::work::{Micros, QueueId, micros};
 use crate::time::Timestamp;
@@ -149,7 +149,7 @@ impl<T> Admission<T> {
         self.window.baseline.align(wall_clock);
         let limited: Vec<_> = self.queues.iter().filter(|(_, queue)| queue.is_limited).map(|(id, _)| *id).collect();
         for id in limited {
-            self.update(now, id, |queue, window| queue.permits.release_stuck_rows(now, window));
+            self.update(now, id, |queue, window| queue.permits.release_stuck_rows(window));
         }
     }
 
@@ -306,7 +306,11 @@ impl<T> Admission<T> {
         self.window.baseline.begin_period(has_backlog);
         if self.queues.values().any(|queue| queue.needs_drain(now, &self.window)) {
             let permits = self.queues.values_mut().map(|queue| queue.join_drain(now, &self.window)).sum();
-            self.window.baseline.begin_drain(now, permits);
+            self.window.baseline.begin_drain(permits);
+        } else if self.window.baseline.is_doubtful(TARGET_MICROS / 2) {
+            let all = self.queues.values_mut().map(|queue| &mut queue.permits);
+            let permits = all.map(|permits| permits.set_drains(permits.has_committed)).sum();
+            self.window.baseline.begin_short_drain(permits);
         }
     }
 

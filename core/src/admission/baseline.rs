@@ -5,13 +5,14 @@
 //! period: their permits return, and one of them commits alone. The periods follow the wall clock, so that all members
 //! drain together. BBR measures the round-trip time like this (Cardwell et al., ACM Queue 14.5, 2016).
 //!
-//! Healthy work cannot wait for two periods. So the baseline also rises at once if the latency [jumps](Latency). A large
-//! batch can look like that, and a class that exceeds the capacity would fill any window. Such a class ignores jumps.
+//! Healthy work cannot wait for two periods. So the baseline also rises at once if the latency [jumps](Latency). A stall
+//! or a large batch can look like that, and a class that exceeds the capacity would fill any window. Such a class ignores
+//! jumps. If a jump has come first, its window may take in the whole load of this member, at the expense of the others.
+//! Nothing then waits, so a high baseline is also tested by a short drain, which healthy calls can afford.
 
 use core::time::Duration;
 
 use super::estimate::Latency;
-use super::window::TARGET_MICROS;
 use super::work::{Class, Micros, micros};
 use crate::time::Timestamp;
 
@@ -69,7 +70,11 @@ impl Baseline {
             (Some(current), Some(previous)) => current.min(previous),
             (current, previous) => current.or(previous).unwrap_or_default(),
         };
-        if self.exceeds_capacity(class) { lowest } else { lowest.max(self.latency.lowest) }
+        if class == Class::Background && self.exceeds_capacity(class) {
+            lowest
+        } else {
+            lowest.max(self.latency.lowest)
+        }
     }
 
     #[inline]
@@ -85,12 +90,13 @@ impl Baseline {
         self.background_exceeds_until = until;
         if !matches!(class, Class::Background) {
             self.calls_exceed_until = until;
+            self.latency.lowest = 0;
         }
     }
 
     /// Whether work that began at this time takes far longer than a later commit has.
-    pub(super) fn has_overtaken(&self, now: Micros, since: Micros) -> bool {
-        since < self.last_began && now - since > TARGET_MICROS.max(2 * self.recent)
+    pub(super) fn has_overtaken(&self, since: Micros, min_age: Micros) -> bool {
+        since < self.last_began && self.now - since > min_age.max(2 * self.recent)
     }
 
     /// Whether recent commits take three times the baseline. A target that follows the baseline causes less.
@@ -100,7 +106,7 @@ impl Baseline {
 
     #[inline]
     pub(super) fn record(&mut self, now: Micros, latency: Micros) {
-        self.latency.record(now, latency, true);
+        self.latency.record(now, latency, now - latency >= self.calls_exceed_until);
         self.last_began = now - latency;
         self.recent = latency.max(self.recent - self.recent / RECENT_DIVISOR);
         self.current = Some(self.current.map_or(latency, |lowest| lowest.min(latency)));
@@ -121,8 +127,24 @@ impl Baseline {
         self.previous = self.current.take().into_iter().chain(kept).min();
     }
 
-    pub(super) fn begin_drain(&mut self, now: Micros, permits: u32) {
-        self.drain = Drain { began: now, until: now + (3 * self.recent).min(2 * PERIOD), permits, commits: 0 };
+    /// It ends before the next period, or the rounds of its queues would never continue.
+    pub(super) fn begin_drain(&mut self, permits: u32) {
+        self.begin_drain_for((3 * self.recent).min(PERIOD * 3 / 4), permits);
+    }
+
+    /// Whether it exceeds `high`, and commits wait in a queue as well.
+    pub(super) fn is_doubtful(&self, high: Micros) -> bool {
+        let baseline = self.of(Class::Call);
+        baseline > high && self.recent >= baseline * 3 / 2
+    }
+
+    /// Tests a doubtful baseline. If it consists of queueing, a commit after this pause halves it.
+    pub(super) fn begin_short_drain(&mut self, permits: u32) {
+        self.begin_drain_for(self.recent.saturating_sub(self.of(Class::Call) / 2).min(PERIOD / 2), permits);
+    }
+
+    const fn begin_drain_for(&mut self, time: Micros, permits: u32) {
+        self.drain = Drain { began: self.now, until: self.now + time, permits, commits: 0 };
     }
 
     /// Whether the draining queues may have a permit, or `None` if the drain has ended.

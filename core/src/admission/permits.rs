@@ -14,7 +14,7 @@ const MIN_STUCK: Micros = 100_000;
 const ROW_SAMPLES: f32 = 4.0;
 
 /// The size that is assumed for background work until the first has ended. It is often several times that of a call.
-const FIRST_BACKGROUND_ROWS: f32 = 8.0;
+const FIRST_BACKGROUND_ROWS: f32 = 4.0;
 
 /// Work without a commit earns a whole permit if it has held its own for the target divided by this. Fast work then
 /// keeps its own permits, but does not open the window for slow commits.
@@ -180,8 +180,9 @@ impl Permits {
     }
 
     /// Takes the commits that those of other queues have overtaken out of the member's window.
-    pub(super) fn release_stuck_rows(&mut self, now: Micros, window: &mut Window) {
-        let stuck = self.grants.iter_mut().flatten().take_while(|it| window.baseline.has_overtaken(now, it.since));
+    pub(super) fn release_stuck_rows(&mut self, window: &mut Window) {
+        let stuck =
+            self.grants.iter_mut().flatten().take_while(|it| window.baseline.has_overtaken(it.since, TARGET_MICROS));
         let rows: u32 = stuck.map(|counted| u32::from(take(&mut counted.rows))).sum();
         self.set_rows_in_flight(self.rows_in_flight - rows, window);
     }
@@ -216,8 +217,10 @@ impl Permits {
             WorkOutcome::Other if later.is_read || self.class != Class::Call => return,
             WorkOutcome::Other => self.target(later.target.into(), false, window),
         };
+        // A query does not wait behind commits at all.
+        let factor = |oldest: &Counted| if oldest.is_read && !later.is_read { 1 } else { 2 };
         while let Some(Some(oldest)) = self.grants.front()
-            && now - oldest.since > min_age.max(2 * later.latency(now))
+            && now - oldest.since > min_age.max(factor(oldest) * later.latency(now))
             && (oldest.is_read || !later.is_read)
         {
             self.uncount(self.first_grant, window);

@@ -351,7 +351,7 @@ impl<T> Queue<T> {
             if self.delays_commits() && !is_burst {
                 window.baseline.note_excess(self.class);
             }
-            if self.class != Class::Background && (self.is_saturated(now) || self.overload.is_some()) {
+            if self.class != Class::Background && (!self.is_read || self.is_saturated(now) || self.overload.is_some()) {
                 self.decide_overload(now, latency.min(2 * long_target), shed);
             }
             self.saturated_until = now + 2 * length;

@@ -169,6 +169,30 @@ fn baseline_follows_a_gradual_change_during_a_flood() {
 }
 
 #[test]
+fn queue_that_a_stall_has_left_is_no_baseline() {
+    let mut controller = Controller::default();
+    let mut waiting = 0;
+    let mut in_flight = VecDeque::new();
+    // The backend completes as many commits as arrive, so it never catches up by itself. Other members would use any
+    // capacity that these left.
+    let mut free_at = 2_000;
+    for now in (0..20_000).step_by(10) {
+        while let Some((_, grant)) = in_flight.pop_front_if(|(end, _)| *end <= now) {
+            controller.finish(at(now), grant, ONE_ROW);
+        }
+        waiting += 1;
+        while waiting > 0
+            && let Some(grant) = controller.try_request(at(now), &work("add", Class::Call))
+        {
+            waiting -= 1;
+            free_at = free_at.max(now) + 10;
+            in_flight.push_back((free_at, grant));
+        }
+    }
+    assert_eq!(controller.window.target(Class::Call), TARGET_MICROS);
+}
+
+#[test]
 fn batches_that_grow_slower_do_not_open_the_window() {
     let size = window_after_batches(Class::Call, 60, |size| 10 * size as u64);
     assert!((50..100).contains(&size), "{size}");

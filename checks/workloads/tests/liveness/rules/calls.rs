@@ -35,14 +35,16 @@ pub(super) fn recovery(observed: &Observed<'_>) -> Result<(), String> {
     check(observed, Exposure::Recovered, tolerated_percentage(observed))
 }
 
-/// Once a flood has been detected, 95 % of its failures are `Overloaded`. In a stall, calls time out instead.
+/// Once a flood has been detected, 95 % of its failures are `Overloaded`.
 pub(super) fn flood_is_shed(observed: &Observed<'_>) -> Result<(), String> {
-    if observed.scenario.faults.iter().any(|fault| matches!(fault.kind, FaultKind::Stall)) {
-        return Ok(());
-    }
+    let faults = &observed.scenario.faults;
+    let last_change = faults.iter().map(|it| if it.lasts() { it.period.start } else { it.period.end }).max();
     for (position, stream) in observed.scenario.streams().iter().enumerate() {
-        let Some(flood) = stream.fault.filter(|fault| matches!(fault.kind, FaultKind::Flood(_))) else { continue };
-        let calls = observed.calls_of(position).filter(|call| call.sent > flood.period.start + RECOVERY);
+        if !stream.fault.is_some_and(|fault| matches!(fault.kind, FaultKind::Flood(_))) {
+            continue;
+        }
+        let calls =
+            observed.calls_of(position).filter(|call| Some(call.sent) > last_change.map(|time| time + RECOVERY));
         let errors = Vec::from_iter(calls.filter_map(Call::error));
         let others = Vec::from_iter(errors.iter().filter(|error| ***error != RequestError::Overloaded));
         if 20 * others.len() > errors.len() {

@@ -26,7 +26,8 @@ pub(super) fn problem_has_a_cause(observed: &Observed<'_>) -> Result<(), String>
     let is_slow = 2 * observed.scenario.speed.latency + observed.scenario.time_of_bursts() > SLOW;
     for Report { at, problems } in &observed.records.reports {
         let has_cause = |problem: &&Value| {
-            is_slow && problem["condition"] == "storage_slow" || faults.iter().any(|fault| explains(observed, fault, problem, *at))
+            is_slow && problem["condition"] == "storage_slow"
+                || faults.iter().any(|fault| explains(observed, fault, problem, *at))
         };
         if let Some(problem) = problems.iter().find(|problem| !has_cause(problem)) {
             return Err(format!("no fault explains this at {at:?}: {problem}"));
