@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::database::{QUERY_CONNECTIONS, Usage};
 use crate::journal::{Call, Records};
-use crate::scenario::{Fault, FaultKind, NEVER, Scenario};
+use crate::scenario::{DEFAULT_TIMEOUT, Fault, FaultKind, NEVER, Scenario};
 
 type Rule = fn(&Observed<'_>) -> Result<(), String>;
 
@@ -44,12 +44,22 @@ impl Observed<'_> {
         self.records.calls.iter().filter(move |call| call.stream == stream)
     }
 
-    /// When a fault was in effect. An import ends with its last item.
+    /// When a fault was in effect.
     fn period_of(&self, fault: &Fault) -> Range<Duration> {
-        let FaultKind::Import { items, .. } = fault.kind else { return fault.period.clone() };
-        let done = &self.records.imported;
-        let end = done.values().max().filter(|_| done.len() == items as usize);
-        fault.period.start..end.copied().unwrap_or(NEVER)
+        let Range { start, end } = fault.period;
+        match fault.kind {
+            FaultKind::Import { items, .. } => {
+                let done = &self.records.imported;
+                let last = done.values().max().filter(|_| done.len() == items as usize);
+                start..last.copied().unwrap_or(NEVER)
+            }
+            // A spike of calls with a long timeout is served, with the two thirds that healthy calls leave.
+            FaultKind::Flood(traffic) if !fault.lasts() && traffic.timeout > DEFAULT_TIMEOUT => {
+                let rows = traffic.per_second * (end - start).as_secs_f64() * f64::from(traffic.form.rows());
+                start..start + self.scenario.speed.row_time().mul_f64(1.5 * rows)
+            }
+            _ => start..end,
+        }
     }
 
     /// Whether a fault asks more of the database than it can do.
