@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use gristmill::{ClusterIdentity, GrainError, GrainStorage, SqliteStorage, StorageError};
 use gristmill_support::folder::Folder;
+use gristmill_support::wait::eventually;
 use gristmill_testkit::TestCluster;
 use gristmill_testkit::storage::check_commits;
 use rusqlite::Connection;
@@ -152,12 +153,12 @@ async fn a_file_that_cannot_be_used_is_explained() {
     let Some(disk) = small_disk("read-only") else { return };
     let path = disk.0.join("state");
     drop(open(&path));
-    let disk_with = |options: &[&str]| {
-        assert!(Command::new(options[0]).args(&options[1..]).arg(&disk.0).status().unwrap().success());
-    };
-    disk_with(&["mount", "-o", "remount,ro"]);
+    let disk_with =
+        |options: &[&str]| Command::new(options[0]).args(&options[1..]).arg(&disk.0).status().unwrap().success();
+    // The file is open until the threads of the backend have ended.
+    eventually("the disk is read-only", async || disk_with(&["mount", "-o", "remount,ro"])).await;
     explained(path.to_str().unwrap(), "this process needs to read and write the file");
-    disk_with(&["umount", "-l"]);
+    assert!(disk_with(&["umount", "-l"]));
 }
 
 #[gristmill::grain]

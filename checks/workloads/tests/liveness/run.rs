@@ -23,8 +23,9 @@ use crate::scenario::{Arrivals, Callers, FaultKind, NEVER, SECOND, Scenario, Str
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The durable calls that an import sends in one turn.
+/// The durable calls that an import sends in one turn. Without jobs, it needs more to fill a distant database.
 const IMPORT_BATCH: usize = 5;
+const IMPORT_BATCH_WITHOUT_JOBS: usize = 20;
 
 /// A stream has as many grains as it sends calls in this time, so that few calls share a commit.
 const GRAIN_INTERVAL: f64 = 1.5;
@@ -130,7 +131,8 @@ async fn prepare(context: &ClusterContext, senders: &[Sender]) {
 
 async fn import(context: &ClusterContext, items: u32, has_jobs: bool) {
     let importer = WorkerClient::new(context, "importer");
-    for batch in Vec::from_iter(0..items).chunks(IMPORT_BATCH) {
+    let size = if has_jobs { IMPORT_BATCH } else { IMPORT_BATCH_WITHOUT_JOBS };
+    for batch in Vec::from_iter(0..items).chunks(size) {
         let key = batch[0].to_string();
         while importer.import(batch.to_vec(), has_jobs).once(key.clone()).await.is_err() {
             sleep(SECOND).await;

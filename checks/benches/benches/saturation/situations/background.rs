@@ -1,5 +1,6 @@
 //! Situations in which background work causes the load. Its progress is read from the database.
 
+use std::future::pending;
 use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
 
@@ -25,14 +26,17 @@ pub(super) async fn beside_jobs(case: &str) {
     let (database, member) = postgres::start(Some(Kind::of::<Worker>())).await;
     database.throttle().await;
     let importer = WorkerClient::new(&member.context, -1);
-    let import = tokio::spawn(async move {
+    let import = async move {
         for first in (0..JOBS).step_by(BATCH as usize) {
             let send = async || importer.import(first, BATCH).once(first.to_string()).await;
             eventually_ok("a batch is imported", send).await;
         }
-    });
-    call_beside(case, &database, member, JOBS * UPDATES, window(60_000)).await;
-    import.abort();
+        pending::<()>().await;
+    };
+    tokio::select! {
+        () = import => {}
+        () = call_beside(case, &database, member, JOBS * UPDATES, window(60_000)) => {}
+    }
 }
 
 pub(super) async fn beside_topic(case: &str) {

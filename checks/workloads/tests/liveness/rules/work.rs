@@ -43,7 +43,9 @@ pub(super) fn capacity_is_used(observed: &Observed<'_>) -> Result<(), String> {
 
     let faults = observed.scenario.faults.iter();
     for fault in faults.filter(|fault| matches!(fault.kind, FaultKind::Flood(_) | FaultKind::Import { .. })) {
-        let period = observed.period_of(fault);
+        // The period of a spike is only an upper bound.
+        let period =
+            if matches!(fault.kind, FaultKind::Flood(_)) { fault.period.clone() } else { observed.period_of(fault) };
         // The last items of an import cannot fill the database.
         let end = period.end.saturating_sub(2 * SECOND).min(observed.scenario.length).as_secs();
         let Some(start) = end.checked_sub(SECONDS).filter(|start| *start > period.start.as_secs() + 2) else {
