@@ -75,6 +75,7 @@ impl Form {
         match self {
             Self::Read | Self::WriteBehind | Self::Hit(Lazy::MemoryChange | Lazy::Read | Lazy::Sender) => 0,
             Self::First | Self::Flood(Flood::First) | Self::Miss(Lazy::StoredChange | Lazy::KeyedMemoryChange) => 2,
+            Self::Hit(Lazy::KeyedMemoryChange) => 2,
             // A call may have to wait for the previous commit of its grain.
             Self::Queued | Self::Atomic | Self::Flood(Flood::Atomic) => 2,
             _ => 1,

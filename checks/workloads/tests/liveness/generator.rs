@@ -85,7 +85,7 @@ impl Generator {
                 rows if form == Form::Queued => rows_per_second / f64::from(2 * rows * self.scenario.members as u32),
                 rows => rows_per_second / f64::from(rows),
             };
-            let bursts = Arrivals::Bursts(self.milliseconds(500, 3_000));
+            let bursts = Arrivals::Bursts(self.milliseconds(500, 3_000).max(SECOND.div_f64(per_second)));
             let arrivals = self.pick(&[Arrivals::Even, Arrivals::Random, bursts]);
             self.scenario.healthy.push(Traffic::new(form, arrivals, per_second));
         }

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use crate::admin::AdminApi;
 use crate::database::{Database, LOCKED};
-use crate::form::{Flood, Form};
+use crate::form::{Flood, Form, Lazy};
 use crate::grains::{MailerClient, TABLES, WorkerClient, kinds};
 use crate::journal::{Call, Journal};
 use crate::rules::{self, Observed};
@@ -172,7 +172,8 @@ impl Sender {
     }
 
     fn grains(&self) -> u32 {
-        let may_block = self.traffic.runs_queries() || self.prefix == LOCKED;
+        let is_serial = self.traffic.form == Form::Hit(Lazy::KeyedMemoryChange);
+        let may_block = self.traffic.runs_queries() || self.prefix == LOCKED || is_serial;
         let interval = if may_block { BLOCKED_GRAIN_INTERVAL } else { GRAIN_INTERVAL };
         self.traffic.burst().max((self.traffic.per_second * interval).ceil() as u32)
     }
