@@ -15,7 +15,8 @@
 //!    rows as calls do, so calls cannot starve it.
 //! 4. **Each kind and method has a queue.** A free permit goes to the class that holds fewer rows, and there to the
 //!    queue that holds the fewest. A queue gets between half and twice the permits that its own throughput justifies.
-//!    Reads are limited by that throughput alone. Slow SQL therefore neither blocks other methods nor uses their window.
+//!    Reads are limited by that throughput alone. Slow SQL therefore neither blocks other methods nor uses their
+//!    window.
 //! 5. **Work that is stuck does not count**, once later work has overtaken it. A queue that gets no permit admits one
 //!    probe in each [`PROBE_INTERVAL`]. So a locked row or a dead shard delays only its own grains.
 //! 6. **A call waits for as long as it can meet its deadline**, so bursts and failovers fail no call. Once a call
@@ -142,8 +143,8 @@ impl<T> Admission<T> {
         self.limited != 0 || !self.shed.is_empty()
     }
 
-    /// Updates the queues that get no input. It is due several times in each [`PROBE_INTERVAL`]. `wall_clock` is the time
-    /// since 1970.
+    /// Updates the queues that get no input. It is due several times in each [`PROBE_INTERVAL`]. `wall_clock` is the
+    /// time since 1970.
     pub fn tick(&mut self, now: Timestamp, wall_clock: Duration) {
         let now = self.advance(now);
         self.window.baseline.align(wall_clock);

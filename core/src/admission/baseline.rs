@@ -5,10 +5,10 @@
 //! period: their permits return, and one of them commits alone. The periods follow the wall clock, so that all members
 //! drain together. BBR measures the round-trip time like this (Cardwell et al., ACM Queue 14.5, 2016).
 //!
-//! Healthy work cannot wait for two periods. So the baseline also rises at once if the latency [jumps](Latency). A stall
-//! or a large batch can look like that, and a class that exceeds the capacity would fill any window. Such a class ignores
-//! jumps. If a jump has come first, its window may take in the whole load of this member, at the expense of the others.
-//! Nothing then waits, so a high baseline is also tested by a short drain, which healthy calls can afford.
+//! Healthy work cannot wait for two periods. So the baseline also rises at once if the latency [jumps](Latency). A
+//! stall or a large batch can look like that, and a class that exceeds the capacity would fill any window. Such a class
+//! ignores jumps. If a jump has come first, its window may take in the whole load of this member, at the expense of the
+//! others. Nothing then waits, so a high baseline is also tested by a short drain, which healthy calls can afford.
 
 use core::time::Duration;
 
@@ -55,8 +55,8 @@ struct Drain {
 }
 
 impl Baseline {
-    /// Makes the current period end at a multiple of [`PERIOD`] on the wall clock. It does nothing near such a time, where
-    /// a small correction could skip or repeat a drain.
+    /// Makes the current period end at a multiple of [`PERIOD`] on the wall clock. It does nothing near such a time,
+    /// where a small correction could skip or repeat a drain.
     pub(super) fn align(&mut self, wall_clock: Duration) {
         let elapsed = micros(Timestamp::new(wall_clock)) % PERIOD;
         if (PERIOD / 16..PERIOD - PERIOD / 16).contains(&elapsed) {

@@ -209,7 +209,8 @@ impl Permits {
     }
 
     /// Work that has taken twice as long as a later success does not wait in the same queue of the backend. A change
-    /// that has needed no commit proves less. But others like it must not wait for commits that have missed their target.
+    /// that has needed no commit proves less. But others like it must not wait for commits that have missed their
+    /// target.
     #[inline]
     fn uncount_overtaken(&mut self, now: Micros, later: Grant, outcome: WorkOutcome, window: &mut Window) {
         let min_age = match outcome {

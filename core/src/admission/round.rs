@@ -1,8 +1,8 @@
 //! Measures the throughput of a queue in *rounds*, and predicts from it whether calls will miss their deadlines.
 //!
 //! A round begins and ends with a slow success of the queue itself. It counts only if the backend has limited the queue
-//! throughout. Otherwise the throughput would be that of the callers, or of a window that is still growing. A queue that
-//! sheds would then take its own shedding for a reason to continue.
+//! throughout. Otherwise the throughput would be that of the callers, or of a window that is still growing. A queue
+//! that sheds would then take its own shedding for a reason to continue.
 
 use super::waiters::{Waiter, Waiters};
 use super::work::{Deadline, Micros};

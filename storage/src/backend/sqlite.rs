@@ -1,7 +1,7 @@
 //! The SQLite backend.
 //!
-//! After `ANALYZE` has seen few or similar rows, the planner may prefer to scan a table. So a statement names its index,
-//! unless it seeks a unique key or needs no other columns than those of a primary key.
+//! After `ANALYZE` has seen few or similar rows, the planner may prefer to scan a table. So a statement names its
+//! index, unless it seeks a unique key or needs no other columns than those of a primary key.
 
 mod answers;
 mod change;
