@@ -39,7 +39,7 @@ pub(crate) use self::message::{
     Published, TimedOutCall, TopicStream, TopologyAnswer, TopologyRequestError, Update, Values,
 };
 use self::tables::activations::LocalActivations;
-pub(crate) use self::tables::admission::{Admission, AdmissionPermit, Lane, Work};
+pub(crate) use self::tables::admission::{Admission, AdmissionPermit, Subqueue, Work};
 pub(crate) use self::tables::background_targets::BackgroundTarget;
 use self::tables::background_targets::BackgroundTargets;
 pub(crate) use self::tables::backlog::{Backlog, BacklogEntry};

@@ -64,6 +64,9 @@ const LONG_WAIT: Micros = 250_000;
 const MIN_OVERLOAD: Micros = 2_000_000;
 const OVERLOAD_RETENTION: Micros = 15_000_000;
 
+/// Until it is reported, an overload ends with a gap of this length.
+const MAX_OVERLOAD_GAP: Micros = 1_000_000;
+
 /// Unused queues are dropped whenever the number of all queues reaches a multiple of this.
 const CLEANUP_BATCH: usize = 256;
 
@@ -322,7 +325,7 @@ impl<T> Admission<T> {
     }
 
     fn note_overload(&mut self, now: Micros) {
-        let continues = |overload: &Period| now - overload.last < MIN_OVERLOAD || overload.is_reported(now);
+        let continues = |overload: &Period| now - overload.last < MAX_OVERLOAD_GAP || overload.is_reported(now);
         let first = self.overload.filter(continues).map_or(now, |overload| overload.first);
         self.overload = Some(Period { first, last: now });
     }

@@ -78,8 +78,8 @@ pub(crate) struct Running {
     pub(crate) is_local: bool,
     /// Set during a turn that would delay changes which need no backend. Its reads fail in a known outage.
     pub(crate) fails_in_outage: bool,
-    /// Set once a query of a read or of a change in memory has got its permit.
-    pub(crate) has_queried: bool,
+    /// Set during a call, until one of its queries has got a permit.
+    pub(crate) awaits_first_query: bool,
     /// The message of the last panic. Operators can see it, but callers cannot.
     pub(crate) panic: String,
     /// Set during a job.
@@ -162,7 +162,7 @@ impl Running {
             is_read: false,
             is_local: false,
             fails_in_outage: false,
-            has_queried: false,
+            awaits_first_query: false,
             panic: String::new(),
             job: None,
             job_depth: 0,
@@ -237,18 +237,14 @@ impl Running {
         RUNNING.with_borrow(Option::is_some)
     }
 
-    pub(crate) fn is_read() -> bool {
-        RUNNING.with_borrow(|running| running.as_ref().is_some_and(|running| running.is_read))
-    }
-
-    pub(crate) fn has_queried() -> bool {
-        RUNNING.with_borrow(|running| running.as_ref().is_some_and(|running| running.has_queried))
+    pub(crate) fn awaits_first_query() -> bool {
+        RUNNING.with_borrow(|running| running.as_ref().is_some_and(|running| running.awaits_first_query))
     }
 
     pub(crate) fn note_query() {
         RUNNING.with_borrow_mut(|running| {
             if let Some(running) = running {
-                running.has_queried = true;
+                running.awaits_first_query = false;
             }
         });
     }

@@ -5,10 +5,7 @@ use super::work::Micros;
 /// The throughput is decayed at most this often.
 const DECAY_INTERVAL: Micros = 5_000;
 
-/// A window that grows makes each batch about twice as long as the last. A pause is a jump if it grows by more.
-const JUMP_FACTOR: Micros = 3;
-
-/// A shorter pause is too common to say anything about the backend.
+/// A pause is a jump if it exceeds an earlier one by this, and by a half. Less is common with batches of varying size.
 const MIN_JUMP: Micros = 150_000;
 
 /// The permits or rows that are returned in a microsecond, as an exponential moving average.
@@ -61,7 +58,7 @@ impl Latency {
         let pause = latency.min(now - self.last_success.unwrap_or_default());
         // Only the work that began soon after a pause can be the result of a window that has grown meanwhile.
         let earlier = if now - latency <= self.end_of_pause + self.pause { self.pause } else { 0 };
-        let has_jumped = self.last_success.is_none() || may_jump && pause > MIN_JUMP.max(JUMP_FACTOR * earlier);
+        let has_jumped = self.last_success.is_none() || may_jump && pause > earlier * 3 / 2 + MIN_JUMP;
         self.lowest = latency.min(if has_jumped { self.lowest.max(pause) } else { self.lowest });
         if pause >= earlier {
             self.pause = pause;

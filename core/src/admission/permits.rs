@@ -4,7 +4,7 @@ use alloc::collections::VecDeque;
 use core::mem::{replace, take};
 
 use super::estimate::{Latency, Throughput};
-use super::window::{TARGET_MICROS, Window, floor_for, raised, target_of_class};
+use super::window::{FLOOR, TARGET_MICROS, Window, floor_for, raised, target_of_class};
 use super::work::{Class, Grant, Micros, WorkOutcome};
 
 /// Younger work is not stuck, even if it is overtaken. An atomic call may wait this long for its grains.
@@ -40,6 +40,8 @@ pub(super) struct Permits {
     throughput: Throughput,
     /// The latency of its reads, which depends on the query. That of commits is the member's.
     reads: Latency,
+    /// The latency of the last of them.
+    pub(super) last_read: Micros,
     /// It takes part in the latest drain.
     drains: bool,
 }
@@ -65,6 +67,7 @@ impl Permits {
             has_committed: false,
             throughput: Throughput::default(),
             reads: Latency::default(),
+            last_read: 0,
             drains: false,
         }
     }
@@ -80,7 +83,9 @@ impl Permits {
         let period = self.target(TARGET_MICROS, is_read, window);
         let own = self.throughput.returned_in(now, period);
         if is_read {
-            return in_flight < floor_for(period) + own;
+            // Queries are not batched. The slower they are, the longer each further one waits for a connection.
+            let floor = FLOOR as f32;
+            return in_flight < floor.max(own + floor * TARGET_MICROS as f32 / period as f32);
         }
         let is_guaranteed = in_flight <= own * window.target(self.class) as f32 / period as f32 / 2.0;
         is_guaranteed || in_flight < floor_for(period) + 2.0 * own && window.has_room(now, self.class)
@@ -144,8 +149,11 @@ impl Permits {
         self.uncount(grant.number, window);
         self.uncount_overtaken(now, grant, outcome, window);
         match outcome {
-            // No drain corrects this baseline, so it must not jump during a flood.
-            WorkOutcome::Succeeded { .. } if grant.is_read => self.reads.record(now, latency, grant.is_prompt),
+            WorkOutcome::Succeeded { .. } if grant.is_read => {
+                // No drain corrects this baseline, so it must not jump during a flood.
+                self.reads.record(now, latency, grant.is_prompt);
+                self.last_read = latency;
+            }
             WorkOutcome::Succeeded { rows } => {
                 let samples = if replace(&mut self.has_committed, true) { ROW_SAMPLES } else { 1.0 };
                 self.mean_rows += (f32::from(rows.max(1)) - self.mean_rows) / samples;
@@ -198,6 +206,10 @@ impl Permits {
     /// The fraction of a permit that the return of one adds to the throughput.
     #[inline]
     fn earned(&self, latency: f32, grant: Grant, outcome: WorkOutcome, window: &Window) -> f32 {
+        // A query that was cancelled may still occupy its connection.
+        if outcome == WorkOutcome::Other && grant.is_read && self.class == Class::Call {
+            return 0.0;
+        }
         let target = self.target(grant.target.into(), grant.is_read, window) as f32;
         // The second factor is for a backend that completes the whole window in one batch. Without it, the window
         // would grow at any latency.

@@ -5,7 +5,7 @@
 //! | *limited* | it has waiters or no room, or is congested | none of these holds | work requests its permit first |
 //! | *congested* | a slow success while it is limited | 10 s later | suspended permits still count |
 //! | *saturated* | a [round](Round) that counts | two rounds later | it drains, and allows no bursts |
-//! | *overloaded* | a second one, if a call would be late | it is idle, or has not shed for 2.5 s | it keeps few waiters |
+//! | *overloaded* | a second one, if a call would be late | it is idle, or a round sheds little | it keeps few waiters |
 //!
 //! A drain extends the last two states.
 
@@ -209,6 +209,7 @@ impl<T> Queue<T> {
         let next = match self.class {
             _ if !self.has_room(now, window) => Next::Probe,
             Class::Activation => Next::Newest,
+            _ if self.oldest_read_is_late(now) => Next::Newest,
             _ => Next::Oldest,
         };
         let waiter = self.waiters.pop(next)?;
@@ -351,7 +352,9 @@ impl<T> Queue<T> {
             if self.delays_commits() && !is_burst {
                 window.baseline.note_excess(self.class);
             }
-            if self.class != Class::Background && (!self.is_read || self.is_saturated(now) || self.overload.is_some()) {
+            // The first round of reads may have ended while their permits were still growing.
+            let is_certain = self.is_saturated(now) || self.overload.is_some() || self.oldest_read_is_late(now);
+            if self.class != Class::Background && (!self.is_read || is_certain) {
                 self.decide_overload(now, latency.min(2 * long_target), shed);
             }
             self.saturated_until = now + 2 * length;
@@ -384,6 +387,13 @@ impl<T> Queue<T> {
         let are_recent = || !newest().any(|waiter| overload.has_waited_long(now, waiter));
         self.waiters.fresh().len() >= overload.max_waiters.max(share)
             && (self.class != Class::Activation || are_recent())
+    }
+
+    /// A read is cancelled at its deadline. If all began too late, none would succeed, and no round would end. They are
+    /// not shed for this, because the last read may have waited for a lock that has just been released.
+    fn oldest_read_is_late(&self, now: Micros) -> bool {
+        let oldest = self.waiters.fresh().next().filter(|waiter| waiter.is_read && self.class == Class::Call);
+        oldest.and_then(|waiter| waiter.deadline).is_some_and(|it| it.is_too_close(now, self.permits.last_read))
     }
 
     fn allows_burst(&self, now: Micros, deadline: Option<Deadline>, window: &Window) -> bool {

@@ -12,9 +12,10 @@ const MAX_SHORT_WAIT: Micros = 250_000;
 
 /// A queue is not overloaded until a call has waited for this fraction of the timeout. One slow round says little about
 /// a long timeout.
-const MIN_WAIT_DIVISOR: Micros = 10;
+const MIN_WAIT_DIVISOR: Micros = 5;
 
-/// A queue stays overloaded for this long after a round in which it was.
+/// A queue stays overloaded for this long after a round in which it was, or longer if its work is so slow that the next
+/// round could not end by then.
 const OVERLOAD_LIFETIME: Micros = 2_500_000;
 
 /// The part of a round for which a saturated queue has waiters, in percent. One that sheds has them less often.
@@ -91,7 +92,8 @@ impl Round {
 
     /// Keeps as many waiters as this round has admitted in a short wait.
     pub(super) fn overload(&self, now: Micros, latency: Micros, timeout: Micros) -> Overload {
-        let overload = Overload { until: now + OVERLOAD_LIFETIME, max_waiters: 0, latency, timeout };
+        let until = now + OVERLOAD_LIFETIME.max(latency * 3 / 2);
+        let overload = Overload { until, max_waiters: 0, latency, timeout };
         let max_waiters = (self.admitted.max(1) * overload.short_wait()).div_ceil(self.length(now));
         Overload { max_waiters: max_waiters as usize, ..overload }
     }
@@ -111,10 +113,7 @@ impl Overload {
         now - waiter.since > self.short_wait()
     }
 
-    /// Whether a call could not be answered in time. One that has just arrived gets its chance.
     pub(super) fn is_too_late(self, now: Micros, deadline: Deadline) -> bool {
-        let with_margin = self.latency * 3 / 2;
-        let most_of_timeout = deadline.timeout() - deadline.timeout() / 4;
-        now + with_margin.min(most_of_timeout) > deadline.end
+        deadline.is_too_close(now, self.latency)
     }
 }

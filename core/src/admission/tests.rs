@@ -2,6 +2,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::hash::BuildHasher as _;
 use core::iter::from_fn;
+use core::mem::take;
 
 use proptest::prelude::*;
 
@@ -166,6 +167,102 @@ fn baseline_follows_a_gradual_change_during_a_flood() {
     assert!(commits > 1_500, "{commits}");
     let (commits, latency) = flood.run(15, |_| 0);
     assert!(commits > 3_900 && latency < 600, "{commits} commits, {latency} ms");
+}
+
+/// A backend with eight connections for queries. A read is cancelled at its deadline, but keeps its connection.
+struct Queries {
+    /// A waiter is its deadline.
+    controller: Admission<u64>,
+    now: u64,
+    timeout: u64,
+    free_at: [u64; 8],
+    waiting: VecDeque<(u64, WaiterId)>,
+    running: Vec<(u64, Grant, WorkOutcome)>,
+    outcomes: Outcomes,
+}
+
+#[derive(Debug, Default)]
+struct Outcomes {
+    succeeded: u64,
+    shed: u64,
+    timed_out: u64,
+}
+
+impl Queries {
+    fn new(timeout: u64) -> Self {
+        let controller = Admission::default();
+        let outcomes = Outcomes::default();
+        Self { controller, now: 0, timeout, free_at: [0; 8], waiting: VecDeque::new(), running: Vec::new(), outcomes }
+    }
+
+    /// A read arrives in each `interval`. `end_of` gets the time at which a query has its connection.
+    fn run(&mut self, seconds: u64, interval: u64, end_of: impl Fn(u64) -> u64) -> Outcomes {
+        for _ in 0..1_000 * seconds {
+            self.now += 1;
+            if self.now.is_multiple_of(interval) {
+                self.request(&end_of);
+            }
+            while let Some((_, id)) = self.waiting.pop_front_if(|(deadline, _)| *deadline <= self.now) {
+                self.outcomes.timed_out += u64::from(self.controller.cancel(at(self.now), id).is_some());
+            }
+            while let Some(position) = self.running.iter().position(|(end, ..)| *end <= self.now) {
+                let (_, grant, outcome) = self.running.remove(position);
+                self.controller.finish(at(self.now), grant, outcome);
+                self.outcomes.succeeded += u64::from(outcome == ONE_ROW);
+                self.outcomes.timed_out += u64::from(outcome != ONE_ROW);
+                self.poll(&end_of);
+            }
+            self.poll(&end_of);
+        }
+        take(&mut self.outcomes)
+    }
+
+    fn request(&mut self, end_of: impl Fn(u64) -> u64) {
+        let end = self.now + self.timeout;
+        let read = Work { deadline: Some(Deadline::new(at(self.now), at(end))), is_read: true, ..call("report", 0) };
+        match self.controller.request(at(self.now), &read, 0, end) {
+            Decision::Granted(grant) => self.begin(grant, end, end_of),
+            Decision::Queued(id) => self.waiting.push_back((end, id)),
+            Decision::Shed => self.outcomes.shed += 1,
+        }
+    }
+
+    fn poll(&mut self, end_of: impl Fn(u64) -> u64) {
+        while let Some((deadline, grant)) = self.controller.poll(at(self.now)) {
+            match grant {
+                Some(grant) => self.begin(grant, deadline, &end_of),
+                None => self.outcomes.shed += 1,
+            }
+        }
+    }
+
+    fn begin(&mut self, grant: Grant, deadline: u64, end_of: impl Fn(u64) -> u64) {
+        let free_at = self.free_at.iter_mut().min().unwrap();
+        *free_at = end_of(self.now.max(*free_at));
+        let outcome = if *free_at < deadline { ONE_ROW } else { WorkOutcome::Other };
+        self.running.push((deadline.min(*free_at), grant, outcome));
+    }
+}
+
+#[test]
+fn flood_of_slow_queries_is_shed() {
+    for timeout in [1_000, 2_500, 5_000, 30_000] {
+        for time in (100..=1_500).step_by(100).filter(|time| 4 * time <= timeout) {
+            let mut queries = Queries::new(timeout);
+            queries.run(15, time / 24, |begin| begin + time);
+            let outcomes = queries.run(15, time / 24, |begin| begin + time);
+            let capacity = 8 * 15_000 / time;
+            let is_shed = 20 * outcomes.timed_out <= outcomes.shed;
+            assert!(is_shed && outcomes.succeeded >= capacity * 4 / 5, "{time} of {timeout} ms: {outcomes:?}");
+        }
+    }
+}
+
+#[test]
+fn queries_that_have_waited_for_a_lock_are_not_shed() {
+    let outcomes =
+        Queries::new(5_000).run(10, 10, |begin| if begin < 1_000 { begin + 2 } else { begin.max(4_500) + 2 });
+    assert_eq!([outcomes.shed, outcomes.timed_out], [0, 0]);
 }
 
 #[test]

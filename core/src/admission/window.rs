@@ -18,7 +18,7 @@ const BACKGROUND_TARGET: Micros = 50_000;
 const MAX_TARGET: Micros = 2_500_000;
 
 /// The rows of an idle member, and the permits of an idle queue.
-const FLOOR: u32 = 16;
+pub(super) const FLOOR: u32 = 16;
 
 /// The window doubles with each round trip. A call whose timeout is shorter than this many cannot wait for that.
 const RAMP_UP_ROUND_TRIPS: Micros = 40;

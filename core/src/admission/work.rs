@@ -109,6 +109,13 @@ impl Deadline {
     pub(super) const fn timeout(self) -> Micros {
         self.end.saturating_sub(self.begin)
     }
+
+    /// Whether work with this latency could not be answered in time. A call that has just arrived gets its chance.
+    pub(super) fn is_too_close(self, now: Micros, latency: Micros) -> bool {
+        let with_margin = latency * 3 / 2;
+        let most_of_timeout = self.timeout() - self.timeout() / 4;
+        now + with_margin.min(most_of_timeout) > self.end
+    }
 }
 
 impl MethodId {

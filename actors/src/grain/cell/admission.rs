@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::Cell;
 use crate::call::storage_error::outage;
 use crate::call::{Envelope, KeyedCall, ReplyTo, Reserved, SHED};
-use crate::node::{AdmissionPermit, BackgroundTarget, Lane, Work};
+use crate::node::{AdmissionPermit, BackgroundTarget, Subqueue, Work};
 use crate::persistence::Driver;
 use crate::runtime::sync::lock;
 
@@ -41,14 +41,25 @@ impl Cell {
     /// Whether a message that may not need the backend has to be [admitted](Self::admit).
     #[inline]
     pub(super) fn is_limited(driver: &Driver, message: &Envelope) -> bool {
-        // The ticks of a kind share a queue, and those of a game loop must not wait for others.
-        let is_exempt =
-            || driver.pipeline.serves_from_memory() && (message.is_tick() || message.origin.metadata.is_implicit());
-        driver.backend.admission().limits(|| driver.backend.work_of(message)) && !is_exempt()
+        let admission = driver.backend.admission();
+        admission.limits_any() && {
+            let work = || driver.backend.work_of(message);
+            if driver.pipeline.serves_from_memory() {
+                // The ticks of a kind share a queue, and those of a game loop must not wait for others.
+                admission.limits(work) && !message.is_tick() && !message.origin.metadata.is_implicit()
+            } else {
+                admission.limits(work) || admission.limits(|| work().queries())
+            }
+        }
     }
 
     /// Gets the permit for the turn of a dequeued message. Returns `false` if that is answered or queued again.
     pub(super) async fn admit(&self, driver: &Arc<Driver>, message: &Envelope, work: Work<'_>) -> bool {
+        // A change in memory runs even if the queries of its method are overloaded, because it may need none.
+        if !driver.pipeline.serves_from_memory() && driver.backend.admission().sheds(|| work.queries()) {
+            self.take_caller().reply.fail(driver.backend.failure_of_shed_call());
+            return false;
+        }
         let Some(permit) = driver.backend.admission().try_acquire(work) else {
             return driver.pipeline.has_permit() || Box::pin(self.await_admission(driver, message, work)).await;
         };
@@ -157,7 +168,7 @@ impl Cell {
             None => Work::call(kind, &call.message, call.origin.deadline),
         };
         // Only the activation will show whether the grain serves from memory.
-        let candidates = [work, work.in_lane(if keyed.is_some() { Lane::Commits } else { Lane::Shared })];
+        let candidates = [work, work.in_subqueue(if keyed.is_some() { Subqueue::Commits } else { Subqueue::Shared })];
         candidates.into_iter().find(|work| self.context.cluster.original_node().admission.is_overloaded(*work))
     }
 

@@ -56,13 +56,14 @@ pub(crate) struct Work<'a> {
     class: Class,
     deadline: Option<Deadline>,
     is_read: bool,
-    lane: Lane,
+    subqueue: Subqueue,
 }
 
-/// Separates the work of a method whose other calls may only change memory, so that those do not wait behind it.
+/// Separates work from the other calls of its method, so that those do not wait behind it.
 #[derive(Clone, Copy)]
-pub(crate) enum Lane {
+pub(crate) enum Subqueue {
     Shared,
+    /// For a method whose other calls may only change memory.
     Commits,
     Queries,
 }
@@ -101,7 +102,7 @@ impl<'a> Work<'a> {
     pub(crate) const NO_KIND: &'static str = "";
 
     pub(crate) const fn call(kind: &'a str, method: &'a str, deadline: Option<Deadline>) -> Self {
-        Self { kind, method, class: Class::Call, deadline, is_read: false, lane: Lane::Shared }
+        Self { kind, method, class: Class::Call, deadline, is_read: false, subqueue: Subqueue::Shared }
     }
 
     pub(crate) const fn activation(kind: &'a str, deadline: Option<Deadline>) -> Self {
@@ -129,14 +130,19 @@ impl<'a> Work<'a> {
         Self { is_read: true, ..self }
     }
 
-    pub(crate) const fn in_lane(self, lane: Lane) -> Self {
-        Self { lane, ..self }
+    /// The SQL queries of this work. Those of an activation count as its loads.
+    pub(crate) const fn queries(self) -> Self {
+        if matches!(self.class, Class::Call) { self.read().in_subqueue(Subqueue::Queries) } else { self.read() }
+    }
+
+    pub(crate) const fn in_subqueue(self, subqueue: Subqueue) -> Self {
+        Self { subqueue, ..self }
     }
 
     #[inline]
     fn id(self) -> MethodId {
         let hash = FxBuildHasher.hash_one((self.kind, self.method));
-        MethodId::new(hash.rotate_left(8 * self.lane as u32))
+        MethodId::new(hash.rotate_left(8 * self.subqueue as u32))
     }
 }
 

@@ -10,7 +10,7 @@ use gristmill_storage::{Sql, SqlRow, StorageError};
 use super::GrainBackend;
 use crate::call::storage_error::{after_activation, outage};
 use crate::call::{Envelope, Running, SHED};
-use crate::node::{Admission, AdmissionPermit, Lane, Work};
+use crate::node::{Admission, AdmissionPermit, Work};
 use crate::persistence::index_status::outdate_unknown;
 
 impl GrainBackend {
@@ -47,31 +47,18 @@ impl GrainBackend {
         self.rows_per_permit.load(Ordering::Relaxed)
     }
 
-    /// Queries the user's tables for a call that has begun without a permit, because it might have needed none. Later
-    /// queries do not wait, because shedding one would waste the first.
-    pub(crate) async fn query_when_admitted(&self, sql: &Sql) -> Result<Vec<SqlRow>, StorageError> {
-        if !Running::has_activated() {
-            return self.query(sql).await;
-        }
-        let method = Running::method().map(|running| running.method).unwrap_or_default();
-        let lane = if Running::is_read() { Lane::Shared } else { Lane::Queries };
-        let work = Work::call(&self.grain.kind, &method, Running::caller_deadline()).read().in_lane(lane);
-        let permit = if Running::has_queried() {
-            self.admission().force_acquire(work)
-        } else {
+    /// Queries the user's tables. The first query of a call waits for a permit, so that the calls without one need not.
+    /// Later queries do not wait, because shedding one would waste the first.
+    pub(crate) async fn query(&self, sql: &Sql) -> Result<Vec<SqlRow>, StorageError> {
+        let permit = if Running::awaits_first_query() {
+            let method = Running::method().map(|running| running.method).unwrap_or_default();
+            let work = Work::call(&self.grain.kind, &method, Running::caller_deadline()).queries();
             let shed = || StorageError::Unavailable("too many queries of this method are waiting: retry later".into());
             self.admission().acquire(work, 0).await.ok_or_else(shed)?
+        } else {
+            self.count_running(|work| work.queries())
         };
         Running::note_query();
-        self.select(sql, permit).await
-    }
-
-    /// Queries the user's tables. If that is slow, further calls of the running method wait for a permit.
-    pub(in crate::persistence) async fn query(&self, sql: &Sql) -> Result<Vec<SqlRow>, StorageError> {
-        self.select(sql, self.count_running(|work| work.read())).await
-    }
-
-    async fn select(&self, sql: &Sql, permit: AdmissionPermit) -> Result<Vec<SqlRow>, StorageError> {
         let rows = self.storage.select(sql).await;
         permit.finish(rows.is_ok());
         rows

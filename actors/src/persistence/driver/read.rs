@@ -125,12 +125,7 @@ impl Driver {
     pub(crate) async fn select(self: &Arc<Self>, sql: &Sql) -> Result<Vec<SqlRow>, StorageError> {
         self.learn_version().await?;
         self.pipeline.settled().await;
-        let rows = if self.pipeline.serves_from_memory() {
-            self.backend.query_when_admitted(sql).await
-        } else {
-            self.backend.query(sql).await
-        };
-        self.pipeline.record_failure(rows)
+        self.pipeline.record_failure(self.backend.query(sql).await)
     }
 
     /// Loads the version of the record, unless it is known. This must precede all reads: from then on, commits fail if

@@ -21,7 +21,7 @@ use crate::call::metadata::Values;
 use crate::call::storage_error::read_error;
 use crate::call::trace::w3c;
 use crate::call::{Envelope, GrainError, KeyedCall, Origin, Reply, ReplyTo, Running};
-use crate::node::{AdmissionPermit, Lane, Work, index};
+use crate::node::{AdmissionPermit, Subqueue, Work, index};
 use crate::persistence::index_status::scan_entries;
 use crate::persistence::orphans::{has_no_orphans, is_recorded_as_clean};
 
@@ -268,8 +268,8 @@ impl Driver {
     /// The work of a keyed call, or of the first part of an atomic call.
     #[inline]
     pub(crate) fn work_of_wrapped<'a>(&'a self, method: &'a str, message: &Envelope) -> Work<'a> {
-        let lane = if self.pipeline.serves_from_memory() { Lane::Commits } else { Lane::Shared };
-        Work::call(&self.backend.grain.kind, method, message.origin.deadline).in_lane(lane)
+        let subqueue = if self.pipeline.serves_from_memory() { Subqueue::Commits } else { Subqueue::Shared };
+        Work::call(&self.backend.grain.kind, method, message.origin.deadline).in_subqueue(subqueue)
     }
 
     /// The permit for a save within the running turn.

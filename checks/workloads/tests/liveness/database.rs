@@ -4,7 +4,6 @@
 //! The latency follows, and uses no capacity. So does the time of a slow commit, a slow query or a lock.
 
 use std::collections::BTreeMap;
-use std::mem::take;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -17,9 +16,10 @@ pub(crate) const LOCKED: &str = "locked";
 
 /// The connections of each member for queries, and for batches of commits.
 pub(crate) const QUERY_CONNECTIONS: usize = 8;
-const COMMIT_CONNECTIONS: usize = 4;
+const COMMIT_CONNECTIONS: usize = 7;
+const MAX_BATCH: usize = 64;
 
-/// The PostgreSQL backend sends another batch once the last one has been in flight for this long.
+/// The PostgreSQL backend sends another batch once the last one has been in flight for this long, or if it is full.
 const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 
 const READS_PER_ROW: u32 = 20;
@@ -129,7 +129,8 @@ impl State {
     fn send_batches(&mut self, now: Duration) {
         let is_due = |connections: &Connections| connections.next_batch_due().is_some_and(|due| due <= now);
         while let Some((&host, connections)) = self.members.iter_mut().find(|(_, connections)| is_due(connections)) {
-            let batch = take(&mut connections.next_batch);
+            let size = connections.next_batch.len().min(MAX_BATCH);
+            let batch = Vec::from_iter(connections.next_batch.drain(..size));
             let end = self.commit(now, batch.iter().map(rows).sum());
             self.running.entry(end).or_default().extend(batch);
 
@@ -199,7 +200,11 @@ impl State {
 impl Connections {
     fn next_batch_due(&self) -> Option<Duration> {
         let free_at = *self.commits.iter().min()?;
-        (!self.next_batch.is_empty()).then_some(free_at.max(self.next_batch_from))
+        match self.next_batch.len() {
+            0 => None,
+            MAX_BATCH.. => Some(free_at),
+            _ => Some(free_at.max(self.next_batch_from)),
+        }
     }
 }
 

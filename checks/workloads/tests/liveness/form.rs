@@ -51,6 +51,8 @@ pub(crate) enum Flood {
     Atomic,
     Durable,
     Query,
+    /// A change that queries a table first.
+    Audit,
 }
 
 impl Form {
@@ -60,7 +62,7 @@ impl Form {
             Self::Read | Self::Hit(Lazy::MemoryChange | Lazy::Read | Lazy::Sender) => 0,
             Self::Miss(Lazy::MemoryChange | Lazy::Read) | Self::Flood(Flood::Query) => 0,
             Self::Plain | Self::FirstRead | Self::WriteBehind => 1,
-            Self::Hit(Lazy::StoredChange) | Self::Miss(Lazy::StoredChange) => 1,
+            Self::Hit(Lazy::StoredChange) | Self::Miss(Lazy::StoredChange) | Self::Flood(Flood::Audit) => 1,
             Self::Hit(Lazy::KeyedMemoryChange) | Self::Miss(Lazy::KeyedMemoryChange) => 4,
             Self::Keyed | Self::First | Self::Flood(Flood::Keyed | Flood::First) => 2,
             Self::Atomic | Self::Flood(Flood::Atomic) => 4,
@@ -75,7 +77,7 @@ impl Form {
         match self {
             Self::Read | Self::WriteBehind | Self::Hit(Lazy::MemoryChange | Lazy::Read | Lazy::Sender) => 0,
             Self::First | Self::Flood(Flood::First) | Self::Miss(Lazy::StoredChange | Lazy::KeyedMemoryChange) => 2,
-            Self::Hit(Lazy::KeyedMemoryChange) => 2,
+            Self::Hit(Lazy::KeyedMemoryChange) | Self::Flood(Flood::Audit) => 2,
             // A call may have to wait for the previous commit of its grain.
             Self::Queued | Self::Atomic | Self::Flood(Flood::Atomic) => 2,
             _ => 1,
@@ -156,6 +158,7 @@ impl Form {
             }
             Self::Flood(Flood::Durable) => crowd.forward().once(key).deadline(timeout).await,
             Self::Flood(Flood::Query) => crowd.report().deadline(timeout).await,
+            Self::Flood(Flood::Audit) => crowd.audit().deadline(timeout).await,
         }
     }
 }

@@ -36,9 +36,9 @@ const TIMEOUTS: [u64; 7] = [400, 1_000, 2_500, 5_000, 5_000, 5_000, 30_000];
 /// The rate of calls that write nothing.
 const FREE_CALLS_PER_SECOND: f64 = 10.0;
 
-/// The rows that a member with background work keeps in flight.
+/// The rows that a member with background work keeps in flight. An import has larger commits.
 const ROWS_IN_FLIGHT: u32 = 20;
-const ROWS_IN_FLIGHT_WITH_JOBS: u32 = 40;
+const ROWS_IN_FLIGHT_WITH_IMPORT: u32 = 40;
 
 /// The part of a timeout that a round trip needs beside a flood of calls.
 const FLOOD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -93,8 +93,12 @@ impl Generator {
 
     /// The healthy calls of a method share their timeout with those of a fault.
     fn choose_timeouts(&mut self) {
-        if self.floods().any(|flood| matches!(flood.form, Form::Durable | Form::Flood(Flood::Durable))) {
-            // Background work gets half of the capacity, and the flood half of the rest.
+        let sends_durable_calls = |fault: &Fault| match fault.kind {
+            FaultKind::Flood(flood) => matches!(flood.form, Form::Durable | Form::Flood(Flood::Durable)),
+            kind => matches!(kind, FaultKind::Import { has_jobs: false, .. }),
+        };
+        if self.scenario.faults.iter().any(sends_durable_calls) {
+            // Background work gets half of the capacity, and the calls that send it get half of the rest.
             self.scenario.healthy.iter_mut().for_each(|traffic| traffic.per_second *= 0.5);
         }
         for position in 0..self.scenario.healthy.len() {
@@ -112,9 +116,8 @@ impl Generator {
     /// bursts of all streams, and for the queue that a flood of calls keeps there.
     fn shortest_timeout(&self, form: Form) -> Duration {
         let Scenario { members, speed, .. } = self.scenario;
-        let has_jobs =
-            self.scenario.faults.iter().any(|it| matches!(it.kind, FaultKind::Import { has_jobs: true, .. }));
-        let rows = if has_jobs { ROWS_IN_FLIGHT_WITH_JOBS } else { ROWS_IN_FLIGHT };
+        let has_import = self.scenario.faults.iter().any(|fault| matches!(fault.kind, FaultKind::Import { .. }));
+        let rows = if has_import { ROWS_IN_FLIGHT_WITH_IMPORT } else { ROWS_IN_FLIGHT };
         let round_trip = speed.latency + speed.row_time() * rows * members as u32;
         let bursts = if form.round_trips() == 0 { Duration::ZERO } else { self.scenario.time_of_bursts() };
         let behind_flood = if self.floods().next().is_some() { FLOOD_TIMEOUT } else { Duration::ZERO };
@@ -183,7 +186,8 @@ impl Generator {
         let traffic = if self.random.random() {
             Traffic { per_second: capacity / 4.0, ..self.misses() }
         } else {
-            let form = self.pick(&[Form::Flood(Flood::Query), Form::Miss(Lazy::MemoryChange)]);
+            let form =
+                self.pick(&[Form::Flood(Flood::Query), Form::Flood(Flood::Audit), Form::Miss(Lazy::MemoryChange)]);
             Traffic::new(form, Arrivals::Random, 3.0 * capacity)
         };
         FaultKind::SlowQueries { time, traffic }

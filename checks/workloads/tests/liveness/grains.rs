@@ -188,6 +188,12 @@ impl Crowd {
     pub(crate) async fn report(&self, view: &View<Self>) -> Result<(), CallError> {
         view.query(Sql::new(QUERY)).await.map(drop)
     }
+
+    pub(crate) async fn audit(&mut self, turn: &Turn<Self>) -> Result<(), CallError> {
+        turn.query(Sql::new(QUERY)).await?;
+        self.count += 1;
+        Ok(())
+    }
 }
 
 /// Does the work of an import.

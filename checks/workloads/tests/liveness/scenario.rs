@@ -138,7 +138,7 @@ impl Traffic {
         matches!(
             self.form,
             Form::Miss(Lazy::MemoryChange | Lazy::KeyedMemoryChange | Lazy::StoredChange | Lazy::Read)
-                | Form::Flood(Flood::Query)
+                | Form::Flood(Flood::Query | Flood::Audit)
         )
     }
 

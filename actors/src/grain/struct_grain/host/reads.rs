@@ -149,7 +149,7 @@ impl Activation {
 
     /// A read waits only in its query. But if the queries of its method are overloaded, it is shed before it has run.
     fn check_overload(&self, envelope: &Envelope) -> Result<(), Failure> {
-        if self.driver.backend.admission().sheds(|| self.driver.backend.work_of(envelope).read()) {
+        if self.driver.backend.admission().sheds(|| self.driver.backend.work_of(envelope).queries()) {
             return Err(self.driver.backend.failure_of_shed_call());
         }
         Ok(())
@@ -238,7 +238,8 @@ impl Activation {
         observer::read(identity, name);
         let span = cluster.span(Side::Server, identity, name, Relation::ChildOf(envelope.origin.trace()));
         let origin = envelope.origin.clone();
-        Some(Running { origin, span, is_read: true, ..Running::new(Arc::clone(identity), cluster.id()) }.boxed())
+        let running = Running::new(Arc::clone(identity), cluster.id());
+        Some(Running { origin, span, is_read: true, awaits_first_query: true, ..running }.boxed())
     }
 
     /// Counts a read that has returned or panicked, and records its error.

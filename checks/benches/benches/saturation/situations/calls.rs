@@ -81,9 +81,10 @@ pub(super) async fn slow_commits(case: &str) {
     member.stop().await;
 }
 
-/// For 8 s, each commit takes a second, whatever its size.
+/// For 8 s, each commit takes a second, whatever its size. A connection then carries only one batch in a second, so
+/// this needs the default number of them.
 pub(super) async fn slow_standby(case: &str) {
-    let (database, member) = postgres::start(None).await;
+    let (database, member) = postgres::start_with(postgres::DEFAULT_CONNECTIONS, None).await;
     let load = OpenLoop::start(150.0, member.caller(Form::Keyed));
     sleep(Duration::from_secs(2)).await;
     let slowness = async {

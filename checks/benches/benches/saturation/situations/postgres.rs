@@ -17,6 +17,7 @@ use crate::member::Member;
 use crate::{DATABASE, figure, new_database};
 
 const CONNECTIONS: usize = 4;
+pub(super) const DEFAULT_CONNECTIONS: usize = 10;
 
 /// A session that controls and observes the database.
 pub(super) struct Database(Client);
@@ -33,9 +34,13 @@ pub(super) struct Usage {
 
 /// The database has its full speed at first.
 pub(super) async fn start(other: Option<Kind>) -> (Database, Member) {
+    start_with(CONNECTIONS, other).await
+}
+
+pub(super) async fn start_with(connections: usize, other: Option<Kind>) -> (Database, Member) {
     let server = Server::shared().await.unwrap();
     let url = new_database(&server).await;
-    let storage = PostgresStorage::builder(&url).connections(CONNECTIONS).connect().await.unwrap();
+    let storage = PostgresStorage::builder(&url).connections(connections).connect().await.unwrap();
     let session = server.session(DATABASE).await;
     session.batch_execute(ENTRIES).await.unwrap();
     session.batch_execute(include_str!("throttle.sql")).await.unwrap();

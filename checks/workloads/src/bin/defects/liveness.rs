@@ -49,20 +49,20 @@ pub(crate) const DEFECTS: &[Defect] = &[
         text: "self.permits.in_flight == 0 && self.waiting() == 0",
         replacement: "!$ON && $0",
     },
-    // The queries of a change in memory use the permits of its method.
+    // The queries of a method use the permits of its other calls.
     Defect {
-        name: "SharedLane",
+        name: "SharedQueue",
         rule: "isolation",
-        file: "actors/src/persistence/backend/admission.rs",
-        text: "if Running::is_read()",
-        replacement: "$0 || $ON",
+        file: "actors/src/node/tables/admission.rs",
+        text: "if matches!(self.class, Class::Call)",
+        replacement: "$0 && !$ON",
     },
     // Slow commits raise the baseline only after two periods.
     Defect {
         name: "NoJump",
         rule: "no_harm",
         file: "core/src/admission/estimate.rs",
-        text: "pause > MIN_JUMP.max(JUMP_FACTOR * earlier)",
+        text: "pause > earlier * 3 / 2 + MIN_JUMP",
         replacement: "!$ON && $0",
     },
     // The baseline includes the queue of a flood.

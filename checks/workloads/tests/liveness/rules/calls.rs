@@ -5,6 +5,7 @@ use std::time::Duration;
 use gristmill::RequestError;
 
 use super::Observed;
+use crate::form::{Form, Lazy};
 use crate::journal::Call;
 use crate::scenario::{Fault, FaultKind, RECOVERY, Traffic};
 
@@ -35,20 +36,28 @@ pub(super) fn recovery(observed: &Observed<'_>) -> Result<(), String> {
     check(observed, Exposure::Recovered, tolerated_percentage(observed))
 }
 
-/// Once a flood has been detected, 95 % of its failures are `Overloaded`.
+/// Once a flood has been detected, 95 % of its failures are `Overloaded`. A change in memory has run by then, so it
+/// returns the error of its query instead.
 pub(super) fn flood_is_shed(observed: &Observed<'_>) -> Result<(), String> {
     let faults = &observed.scenario.faults;
     let last_change = faults.iter().map(|it| if it.lasts() { it.period.start } else { it.period.end }).max();
     for (position, stream) in observed.scenario.streams().iter().enumerate() {
-        if !stream.fault.is_some_and(|fault| matches!(fault.kind, FaultKind::Flood(_))) {
+        let Some(fault) = stream.fault.filter(|fault| observed.exceeds_capacity(fault)) else { continue };
+        // The throughput shows only after several queries have ended, so these have to fit the timeout.
+        let queries = if let FaultKind::SlowQueries { time, .. } = fault.kind { 4 * time } else { Duration::ZERO };
+        if queries > stream.traffic.timeout {
             continue;
         }
-        let calls =
-            observed.calls_of(position).filter(|call| Some(call.sent) > last_change.map(|time| time + RECOVERY));
+        let detected = last_change.map(|time| time + RECOVERY + queries);
+        let is_shed = |error: &RequestError| match stream.traffic.form {
+            Form::Miss(Lazy::MemoryChange) => error.to_string().contains("too many queries"),
+            _ => *error == RequestError::Overloaded,
+        };
+        let calls = observed.calls_of(position).filter(|call| Some(call.sent) > detected);
         let errors = Vec::from_iter(calls.filter_map(Call::error));
-        let others = Vec::from_iter(errors.iter().filter(|error| ***error != RequestError::Overloaded));
+        let others = Vec::from_iter(errors.iter().filter(|error| !is_shed(error)));
         if 20 * others.len() > errors.len() {
-            return Err(format!("{} of {} failures are not `Overloaded`: {}", others.len(), errors.len(), others[0]));
+            return Err(format!("{} of {} failed calls were not shed: {}", others.len(), errors.len(), others[0]));
         }
     }
     Ok(())
