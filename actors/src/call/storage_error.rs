@@ -29,6 +29,11 @@ pub(crate) fn outage() -> StorageError {
     StorageError::Unavailable("the storage backend does not respond".into())
 }
 
+/// The error of a query that admission control has shed.
+pub(crate) fn shed_query() -> StorageError {
+    StorageError::Unavailable("too many queries of this method are waiting: retry later".into())
+}
+
 impl From<StorageError> for GrainError {
     fn from(error: StorageError) -> Self {
         let code = match &error {

@@ -8,7 +8,7 @@ use gristmill_core::transaction::Write;
 use gristmill_storage::{Sql, SqlRow, StorageError};
 
 use super::GrainBackend;
-use crate::call::storage_error::{after_activation, outage};
+use crate::call::storage_error::{after_activation, outage, shed_query};
 use crate::call::{Envelope, Running, SHED};
 use crate::node::{Admission, AdmissionPermit, Work};
 use crate::persistence::index_status::outdate_unknown;
@@ -53,8 +53,7 @@ impl GrainBackend {
         let permit = if Running::awaits_first_query() {
             let method = Running::method().map(|running| running.method).unwrap_or_default();
             let work = Work::call(&self.grain.kind, &method, Running::caller_deadline()).queries();
-            let shed = || StorageError::Unavailable("too many queries of this method are waiting: retry later".into());
-            self.admission().acquire(work, 0).await.ok_or_else(shed)?
+            self.admission().acquire(work, 0).await.ok_or_else(shed_query)?
         } else {
             self.count_running(|work| work.queries())
         };

@@ -23,6 +23,7 @@ use super::creation::not_found;
 use super::presence;
 use crate::call::outcome::Outcome;
 use crate::call::queued_read::{QueuedRead, Reads};
+use crate::call::storage_error::shed_query;
 use crate::call::trace::{Relation, Side};
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Refused, Running};
 use crate::grain::stream::Outlet;
@@ -116,12 +117,17 @@ impl Activation {
             let view = &**self.view.wait().await;
             self.check_overload(envelope)?;
             let snapshot = self.driver.readable_snapshot().await.ok_or_else(Driver::stopping)?;
-            Ok(match method.shape {
+            let answer = match method.shape {
                 Shape::Stream => {
                     self.run(method, envelope, begun, Box::pin(self.open_stream(snapshot, method, envelope))).await
                 }
                 _ => self.run(method, envelope, begun, self.read(view, &snapshot, method, envelope)).await,
-            })
+            };
+            // The caller would retry a storage error at once, and add to the load.
+            if answer.as_ref().is_err_and(|error| *error == shed_query().into()) {
+                return Err(self.driver.backend.failure_of_shed_call());
+            }
+            Ok(answer)
         });
 
         let deadline = envelope.origin.deadline.map_or_else(Instant::now, |deadline| deadline.end);
