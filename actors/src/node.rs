@@ -213,6 +213,8 @@ impl Node {
         statistics: Arc<Statistics>,
     ) -> Self {
         let metrics = config.metrics;
+        let pool = config.storage.as_ref().and_then(|storage| storage.connection_usage());
+        let connections = pool.map_or(0, |(_, limit)| limit);
         Self {
             cpu: CpuLoad::new(config.request_timeout, Arc::clone(&statistics)),
             pids: PidCache::new(config.pid_cache.get()),
@@ -235,7 +237,7 @@ impl Node {
             streams: Streams::default(),
             peers,
             runtime: Handle::current(),
-            admission: Admission::new(Arc::clone(&statistics)),
+            admission: Admission::new(Arc::clone(&statistics), connections),
             telemetry: Telemetry::new(metrics, events, statistics),
             in_flight: InFlight::default(),
             job_supervisors: Counts::default(),

@@ -10,7 +10,8 @@
 //!    target, and shrinks while it is above. Members need not coordinate, because they all measure the same backend. A
 //!    burst may exceed the window if it cannot wait for that growth.
 //! 2. **Latency is not queueing.** Each target is at least twice the [baseline], which is the latency without a queue.
-//!    So a slow disk, a slow standby or a distant database opens the window.
+//!    So a slow disk, a slow standby or a distant database opens the window. A [fall of the
+//!    throughput](estimate::MeanLatency) opens it too, until calls have to wait in spite of that.
 //! 3. **Background work** has a shorter target, so a backlog adds little latency to calls. It may always write as many
 //!    rows as calls do, so calls cannot starve it.
 //! 4. **Each kind and method has a queue.** A free permit goes to the class that holds fewer rows, and there to the
@@ -133,6 +134,14 @@ impl<T> Default for Admission<T> {
 }
 
 impl<T> Admission<T> {
+    /// For a backend with a pool of this size.
+    #[must_use]
+    pub fn with_connections(connections: usize) -> Self {
+        let mut admission = Self::default();
+        admission.window.connections = connections.try_into().unwrap_or(u32::MAX);
+        admission
+    }
+
     /// Has the [bit](MethodId::bit) of each method that has to [request](Self::request) its permit. Other work may
     /// begin at once, and [forces](Self::force) one if it turns out to need the backend.
     #[must_use]

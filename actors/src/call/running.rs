@@ -78,7 +78,7 @@ pub(crate) struct Running {
     pub(crate) is_local: bool,
     /// Set during a turn that would delay changes which need no backend. Its reads fail in a known outage.
     pub(crate) fails_in_outage: bool,
-    /// Set during a call, until one of its queries has got a permit.
+    /// Set during a call or the first part of an atomic call, until one of its queries has got a permit.
     pub(crate) awaits_first_query: bool,
     /// The message of the last panic. Operators can see it, but callers cannot.
     pub(crate) panic: String,

@@ -12,7 +12,7 @@
 
 use core::time::Duration;
 
-use super::estimate::Latency;
+use super::estimate::{Latency, MeanLatency};
 use super::work::{Class, Micros, micros};
 use crate::time::Timestamp;
 
@@ -27,6 +27,7 @@ const RECENT_DIVISOR: Micros = 16;
 #[derive(Debug, Default)]
 pub(super) struct Baseline {
     latency: Latency,
+    mean: MeanLatency,
     /// About the highest latency among the last commits.
     recent: Micros,
     /// When the last of them began.
@@ -77,6 +78,12 @@ impl Baseline {
         }
     }
 
+    /// A latency that may be the new baseline. See [`MeanLatency`].
+    #[inline]
+    pub(super) const fn suspected(&self) -> Micros {
+        self.mean.lowest
+    }
+
     #[inline]
     pub(super) const fn exceeds_capacity(&self, class: Class) -> bool {
         let is_background = matches!(class, Class::Background);
@@ -91,6 +98,7 @@ impl Baseline {
         if !matches!(class, Class::Background) {
             self.calls_exceed_until = until;
             self.latency.lowest = 0;
+            self.mean.note_excess();
         }
     }
 
@@ -105,9 +113,14 @@ impl Baseline {
     }
 
     #[inline]
-    pub(super) fn record(&mut self, now: Micros, latency: Micros) {
+    pub(super) fn record(&mut self, now: Micros, latency: Micros, rows: u16) {
         self.latency.record(now, latency, now - latency >= self.calls_exceed_until);
         self.last_began = now - latency;
+        if (self.drain.began..self.drain.until).contains(&self.last_began) {
+            self.mean.record_in_drain(now, latency);
+        } else {
+            self.mean.record(now, latency, rows);
+        }
         self.recent = latency.max(self.recent - self.recent / RECENT_DIVISOR);
         self.current = Some(self.current.map_or(latency, |lowest| lowest.min(latency)));
     }
@@ -134,8 +147,8 @@ impl Baseline {
 
     /// Whether it exceeds `high`, and commits wait in a queue as well.
     pub(super) fn is_doubtful(&self, high: Micros) -> bool {
-        let baseline = self.of(Class::Call);
-        baseline > high && self.recent >= baseline * 3 / 2
+        let baseline = self.of(Class::Call).max(self.suspected());
+        baseline > high && self.mean.last >= baseline * 3 / 2
     }
 
     /// Tests a doubtful baseline. If it consists of queueing, a commit after this pause halves it.

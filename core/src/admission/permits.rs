@@ -4,7 +4,7 @@ use alloc::collections::VecDeque;
 use core::mem::{replace, take};
 
 use super::estimate::{Latency, Throughput};
-use super::window::{FLOOR, TARGET_MICROS, Window, floor_for, raised, target_of_class};
+use super::window::{FLOOR, LONG_TIMEOUT, TARGET_MICROS, Window, floor_for, raised, target_of, target_of_class};
 use super::work::{Class, Grant, Micros, WorkOutcome};
 
 /// Younger work is not stuck, even if it is overtaken. An atomic call may wait this long for its grains.
@@ -80,21 +80,22 @@ impl Permits {
             return has_room;
         }
         let in_flight = self.in_flight as f32;
-        let period = self.target(TARGET_MICROS, is_read, window);
+        let period = self.allowed_latency(LONG_TIMEOUT, is_read, window);
         let own = self.throughput.returned_in(now, period);
         if is_read {
             // Queries are not batched. The slower they are, the longer each further one waits for a connection.
-            let floor = FLOOR as f32;
-            return in_flight < floor.max(own + floor * TARGET_MICROS as f32 / period as f32);
+            let floor = if self.class == Class::Call { FLOOR.max(window.connections) } else { FLOOR };
+            return self.in_flight < floor || in_flight < own + FLOOR as f32 * TARGET_MICROS as f32 / period as f32;
         }
-        let is_guaranteed = in_flight <= own * window.target(self.class) as f32 / period as f32 / 2.0;
+        let part = if self.class == Class::Background { window.target(self.class) as f32 / period as f32 } else { 1.0 };
+        let is_guaranteed = in_flight <= own * part / 2.0;
         is_guaranteed || in_flight < floor_for(period) + 2.0 * own && window.has_room(now, self.class)
     }
 
     /// The permits that it would get if it kept asking, unless it already has nearly as many.
     pub(super) fn unused_share(&self, now: Micros, window: &mut Window) -> usize {
         let held = *window.held_by(self.class);
-        let period = window.target(Class::Call);
+        let period = window.allowed_latency(Class::Call, LONG_TIMEOUT);
         let bound = floor_for(period) + 2.0 * self.throughput.returned_in(now, period);
         let share = bound.min(held.rows as f32 / held.queues.max(1) as f32 / self.mean_rows);
         if (self.in_flight as f32) < NEARLY * share { share as usize } else { 0 }
@@ -106,11 +107,21 @@ impl Permits {
         raised(wanted, if is_read { self.reads.lowest } else { window.baseline.of(self.class) })
     }
 
+    /// The latency at which its permits stop growing.
+    #[inline]
+    fn allowed_latency(&self, timeout: u32, is_read: bool, window: &Window) -> Micros {
+        if is_read {
+            raised(target_of(timeout), self.reads.lowest)
+        } else {
+            window.allowed_latency(self.class, timeout)
+        }
+    }
+
     /// Whether a success has waited in a queue of the backend for a good part of its target.
     #[inline]
     pub(super) fn is_slow(&self, now: Micros, grant: Grant, window: &Window) -> bool {
         grant.latency(now)
-            >= self.target(target_of_class(self.class).min(grant.target.into()) / 2, grant.is_read, window)
+            >= self.target(target_of_class(self.class).min(target_of(grant.timeout)) / 2, grant.is_read, window)
     }
 
     #[inline]
@@ -157,7 +168,7 @@ impl Permits {
             WorkOutcome::Succeeded { rows } => {
                 let samples = if replace(&mut self.has_committed, true) { ROW_SAMPLES } else { 1.0 };
                 self.mean_rows += (f32::from(rows.max(1)) - self.mean_rows) / samples;
-                window.baseline.record(now, latency);
+                window.baseline.record(now, latency, rows);
                 if self.drains {
                     window.baseline.record_in_drain(grant.began);
                 }
@@ -167,7 +178,7 @@ impl Permits {
         }
 
         let earned = self.earned(latency as f32, grant, outcome, window);
-        self.throughput.record(now, self.target(TARGET_MICROS, grant.is_read, window), earned);
+        self.throughput.record(now, self.allowed_latency(LONG_TIMEOUT, grant.is_read, window), earned);
         if !grant.is_read {
             window.record(now, latency, earned * self.mean_rows);
         }
@@ -210,10 +221,11 @@ impl Permits {
         if outcome == WorkOutcome::Other && grant.is_read && self.class == Class::Call {
             return 0.0;
         }
-        let target = self.target(grant.target.into(), grant.is_read, window) as f32;
+        let target = self.allowed_latency(grant.timeout, grant.is_read, window) as f32;
         // The second factor is for a backend that completes the whole window in one batch. Without it, the window
         // would grow at any latency.
-        let earned = (target / self.target(TARGET_MICROS, grant.is_read, window) as f32 * (target / latency)).min(1.0);
+        let earned =
+            (target / self.allowed_latency(LONG_TIMEOUT, grant.is_read, window) as f32 * (target / latency)).min(1.0);
         if outcome != WorkOutcome::Other && !grant.is_read {
             return earned;
         }
@@ -228,7 +240,7 @@ impl Permits {
         let min_age = match outcome {
             WorkOutcome::Succeeded { .. } => MIN_STUCK,
             WorkOutcome::Other if later.is_read || self.class != Class::Call => return,
-            WorkOutcome::Other => self.target(later.target.into(), false, window),
+            WorkOutcome::Other => self.target(target_of(later.timeout), false, window),
         };
         // A query does not wait behind commits at all.
         let factor = |oldest: &Counted| if oldest.is_read && !later.is_read { 1 } else { 2 };

@@ -17,7 +17,7 @@ use core::time::Duration;
 use super::permits::Permits;
 use super::round::{Overload, Round};
 use super::waiters::{Next, Waiter, Waiters};
-use super::window::{TARGET_MICROS, Window, target_of};
+use super::window::{TARGET_MICROS, Window, target_of, timeout_of};
 use super::work::{Class, Deadline, Grant, MethodId, Micros, QueueId, Work, WorkOutcome};
 
 /// A queue that has waited for this long gets a permit even if the window is full.
@@ -49,8 +49,8 @@ pub(super) struct Queue<T> {
     class: Class,
     id: QueueId,
     pub(super) permits: Permits,
-    /// The target of the latest request. Loads use it, because they do not know the deadlines of their callers.
-    target: u32,
+    /// The timeout of the latest request. Loads use it, because they do not know the deadlines of their callers.
+    timeout: u32,
     /// Whether that request was for a read.
     is_read: bool,
     waiters: Waiters<T>,
@@ -98,7 +98,7 @@ impl<T> Queue<T> {
             class: work.class,
             id: work.queue(),
             permits: Permits::new(work.class, first_grant),
-            target: target_of(work.deadline),
+            timeout: timeout_of(work.deadline),
             is_read: work.is_read,
             waiters: Waiters::new(),
             advanced: 0,
@@ -159,7 +159,7 @@ impl<T> Queue<T> {
     /// Grants a permit to new work, if that needs no wait.
     #[inline]
     pub(super) fn admit(&mut self, now: Micros, work: &Work<'_>, window: &mut Window) -> Option<Grant> {
-        self.target = target_of(work.deadline);
+        self.timeout = timeout_of(work.deadline);
         self.is_read = work.is_read;
         let has_room = self.has_room(now, window) || self.allows_burst(now, work.deadline, window);
         if self.waiters.fresh().len() > 0 || !has_room || self.is_too_late(now, work.deadline) {
@@ -228,7 +228,7 @@ impl<T> Queue<T> {
         let Some((overload, deadline)) = self.overload.zip(work.deadline) else { return false };
         let has_waited = behind > 0 && now.saturating_sub(deadline.begin) > overload.short_wait();
         let has_no_place = overload.affects(deadline) && (has_waited || self.is_full(now, overload, window));
-        let sheds = has_no_place || overload.is_too_late(now, deadline);
+        let sheds = has_no_place && !work.is_admitted || overload.is_too_late(now, deadline);
         if sheds {
             self.round.shed += 1;
             self.last_delay = Some(now);
@@ -279,7 +279,7 @@ impl<T> Queue<T> {
     pub(super) fn resume(&mut self, now: Micros, grant: Grant, window: &mut Window) -> Grant {
         self.permits.uncount(grant.number, window);
         let began = now - grant.latency(now).min(self.hold_time(now));
-        Grant { began, target: grant.target, ..self.add(now, None, grant.is_read, window) }
+        Grant { began, timeout: grant.timeout, ..self.add(now, None, grant.is_read, window) }
     }
 
     /// Whether its commits may be hiding the baseline. Background work often waits in several queues by turns, so none
@@ -341,7 +341,7 @@ impl<T> Queue<T> {
     /// `latency` is that of a slow success.
     #[cold]
     fn advance_round(&mut self, now: Micros, latency: Micros, window: &mut Window, shed: &mut VecDeque<T>) {
-        let target = self.permits.target(self.target.into(), self.is_read, window);
+        let target = self.permits.target(target_of(self.timeout), self.is_read, window);
         let length = self.round.length(now);
         if self.round.has_begun() && length < target + target.min(TARGET_MICROS) {
             return;
@@ -417,8 +417,8 @@ impl<T> Queue<T> {
         let number = self.permits.add(now, is_read, window);
         self.served = now;
         let may_delay_commit = self.class == Class::Background && deadline.is_none();
-        let target = if deadline.is_some() { target_of(deadline) } else { self.target };
+        let timeout = if deadline.is_some() { timeout_of(deadline) } else { self.timeout };
         let is_prompt = self.waiting() == 0 && !self.is_saturated(now);
-        Grant { queue: self.id, number, began: now, target, is_read, is_prompt, may_delay_commit }
+        Grant { queue: self.id, number, began: now, timeout, is_read, is_prompt, may_delay_commit }
     }
 }

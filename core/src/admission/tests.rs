@@ -19,7 +19,7 @@ fn at(milliseconds: u64) -> Timestamp {
 
 fn work(method: &'static str, class: Class) -> Work<'static> {
     let id = MethodId::new(fnv::FnvBuildHasher::default().hash_one(method));
-    Work { kind: "kind", method, id, class, deadline: None, is_read: false }
+    Work { kind: "kind", method, id, class, deadline: None, is_read: false, is_admitted: false }
 }
 
 fn call(method: &'static str, now: u64) -> Work<'static> {
@@ -169,13 +169,13 @@ fn baseline_follows_a_gradual_change_during_a_flood() {
     assert!(commits > 3_900 && latency < 600, "{commits} commits, {latency} ms");
 }
 
-/// A backend with eight connections for queries. A read is cancelled at its deadline, but keeps its connection.
+/// A backend with connections for queries. A read is cancelled at its deadline, but keeps its connection.
 struct Queries {
     /// A waiter is its deadline.
     controller: Admission<u64>,
     now: u64,
     timeout: u64,
-    free_at: [u64; 8],
+    free_at: Vec<u64>,
     waiting: VecDeque<(u64, WaiterId)>,
     running: Vec<(u64, Grant, WorkOutcome)>,
     outcomes: Outcomes,
@@ -189,10 +189,11 @@ struct Outcomes {
 }
 
 impl Queries {
-    fn new(timeout: u64) -> Self {
-        let controller = Admission::default();
+    fn new(connections: usize, timeout: u64) -> Self {
+        let controller = Admission::with_connections(connections);
+        let free_at = vec![0; connections];
         let outcomes = Outcomes::default();
-        Self { controller, now: 0, timeout, free_at: [0; 8], waiting: VecDeque::new(), running: Vec::new(), outcomes }
+        Self { controller, now: 0, timeout, free_at, waiting: VecDeque::new(), running: Vec::new(), outcomes }
     }
 
     /// A read arrives in each `interval`. `end_of` gets the time at which a query has its connection.
@@ -248,7 +249,7 @@ impl Queries {
 fn flood_of_slow_queries_is_shed() {
     for timeout in [1_000, 2_500, 5_000, 30_000] {
         for time in (100..=1_500).step_by(100).filter(|time| 4 * time <= timeout) {
-            let mut queries = Queries::new(timeout);
+            let mut queries = Queries::new(8, timeout);
             queries.run(15, time / 24, |begin| begin + time);
             let outcomes = queries.run(15, time / 24, |begin| begin + time);
             let capacity = 8 * 15_000 / time;
@@ -259,10 +260,28 @@ fn flood_of_slow_queries_is_shed() {
 }
 
 #[test]
+fn queries_that_have_become_slow_are_shed() {
+    let mut queries = Queries::new(8, 1_000);
+    queries.run(5, 4, |begin| begin + 1);
+    queries.run(5, 4, |begin| begin + 100);
+    let outcomes = queries.run(10, 4, |begin| begin + 100);
+    assert!(outcomes.succeeded >= 790 && outcomes.timed_out == 0, "{outcomes:?}");
+}
+
+#[test]
 fn queries_that_have_waited_for_a_lock_are_not_shed() {
     let outcomes =
-        Queries::new(5_000).run(10, 10, |begin| if begin < 1_000 { begin + 2 } else { begin.max(4_500) + 2 });
+        Queries::new(8, 5_000).run(10, 10, |begin| if begin < 1_000 { begin + 2 } else { begin.max(4_500) + 2 });
     assert_eq!([outcomes.shed, outcomes.timed_out], [0, 0]);
+}
+
+#[test]
+fn slow_queries_get_the_connections_of_a_large_pool() {
+    let fast_at_first = |begin: u64| begin + (begin.saturating_sub(2_000) / 5).clamp(2, 1_000);
+    let sometimes_fast = |begin: u64| begin + if begin.is_multiple_of(17) { 2 } else { 1_000 };
+    let outcomes =
+        [Queries::new(100, 5_000).run(30, 16, fast_at_first), Queries::new(100, 5_000).run(30, 16, sometimes_fast)];
+    assert!(outcomes.iter().all(|it| it.shed + it.timed_out == 0), "{outcomes:?}");
 }
 
 #[test]

@@ -26,10 +26,15 @@ const RAMP_UP_ROUND_TRIPS: Micros = 40;
 /// A call may have to wait, and to load its grain before it commits. So its target is this fraction of its timeout.
 const TARGETS_PER_TIMEOUT: Micros = 4;
 
+/// Work with a longer timeout, or with none, is treated like a call with this one.
+pub(super) const LONG_TIMEOUT: u32 = 5_000_000;
+
 #[derive(Debug, Default)]
 pub(super) struct Window {
+    /// The size of the backend's pool, or 0. That many queries form no queue.
+    pub(super) connections: u32,
     pub(super) baseline: Baseline,
-    /// Both count the rows of all classes, each over its own target.
+    /// Both count the rows of all classes, each over its own allowed latency.
     for_calls: Throughput,
     for_background: Throughput,
     calls: Held,
@@ -48,8 +53,8 @@ pub(super) struct Held {
 impl Window {
     #[inline]
     pub(super) fn size(&self, now: Micros) -> f32 {
-        let target = self.target(Class::Call);
-        floor_for(target) + self.for_calls.returned_in(now, target)
+        let period = self.allowed_latency(Class::Call, LONG_TIMEOUT);
+        floor_for(period) + self.for_calls.returned_in(now, period)
     }
 
     #[inline]
@@ -65,6 +70,16 @@ impl Window {
     #[inline]
     pub(super) fn target(&self, class: Class) -> Micros {
         raised(target_of_class(class), self.baseline.of(class))
+    }
+
+    /// The latency of commits at which permits stop growing. Calls may exceed their target while a higher baseline is
+    /// suspected. They do not if that would make them late, and an overload is still measured by the target. So a wrong
+    /// suspicion ends with the first round in which calls have waited.
+    #[inline]
+    pub(super) fn allowed_latency(&self, class: Class, timeout: u32) -> Micros {
+        let target = raised(target_of(timeout), self.baseline.of(class));
+        let suspected = if class == Class::Background { 0 } else { self.baseline.suspected() };
+        target.max((3 * suspected).min(Micros::from(timeout) * 2 / 5))
     }
 
     #[inline]
@@ -84,7 +99,7 @@ impl Window {
     /// Records the rows that the return of a permit has earned.
     #[inline]
     pub(super) fn record(&mut self, now: Micros, latency: Micros, rows: f32) {
-        self.for_calls.record(now, self.target(Class::Call), rows);
+        self.for_calls.record(now, self.allowed_latency(Class::Call, LONG_TIMEOUT), rows);
         let target = self.target(Class::Background);
         self.for_background.record(now, target, rows * (target as f32 / latency as f32).min(1.0));
     }
@@ -107,8 +122,14 @@ pub(super) const fn target_of_class(class: Class) -> Micros {
     if matches!(class, Class::Background) { BACKGROUND_TARGET } else { TARGET_MICROS }
 }
 
-/// A call with a short timeout needs a shorter target. In microseconds.
+/// A call with a short timeout needs a shorter target.
 #[inline]
-pub(super) fn target_of(deadline: Option<Deadline>) -> u32 {
-    deadline.map_or(TARGET_MICROS, |deadline| (deadline.timeout() / TARGETS_PER_TIMEOUT).clamp(1, TARGET_MICROS)) as u32
+pub(super) fn target_of(timeout: u32) -> Micros {
+    (Micros::from(timeout) / TARGETS_PER_TIMEOUT).clamp(1, TARGET_MICROS)
+}
+
+/// In microseconds.
+#[inline]
+pub(super) fn timeout_of(deadline: Option<Deadline>) -> u32 {
+    deadline.map_or(LONG_TIMEOUT, |deadline| deadline.timeout().min(LONG_TIMEOUT.into()) as u32)
 }

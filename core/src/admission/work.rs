@@ -20,6 +20,9 @@ pub struct Work<'a> {
     pub deadline: Option<Deadline>,
     /// It writes nothing, so its latency says nothing about that of commits.
     pub is_read: bool,
+    /// Its call has passed [`Admission::sheds`](super::Admission::sheds), and has begun. So it keeps its place in a
+    /// full queue.
+    pub is_admitted: bool,
 }
 
 /// The origin of work.
@@ -67,8 +70,8 @@ pub struct Grant {
     /// Its position among the grants of that queue.
     pub(super) number: u64,
     pub(super) began: Micros,
-    /// The target for its latency, in microseconds.
-    pub(super) target: u32,
+    /// The timeout that decides the target for its latency, in microseconds.
+    pub(super) timeout: u32,
     pub(super) is_read: bool,
     /// Its queue had no backlog when it began.
     pub(super) is_prompt: bool,

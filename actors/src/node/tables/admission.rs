@@ -41,7 +41,6 @@ pub(crate) struct Admission {
 #[repr(align(128))]
 struct LimitedMethods(AtomicU64);
 
-#[derive(Default)]
 struct AdmissionState {
     controller: Controller,
     /// A task polls the controller periodically.
@@ -56,6 +55,7 @@ pub(crate) struct Work<'a> {
     class: Class,
     deadline: Option<Deadline>,
     is_read: bool,
+    is_admitted: bool,
     subqueue: Subqueue,
 }
 
@@ -102,7 +102,15 @@ impl<'a> Work<'a> {
     pub(crate) const NO_KIND: &'static str = "";
 
     pub(crate) const fn call(kind: &'a str, method: &'a str, deadline: Option<Deadline>) -> Self {
-        Self { kind, method, class: Class::Call, deadline, is_read: false, subqueue: Subqueue::Shared }
+        Self {
+            kind,
+            method,
+            class: Class::Call,
+            deadline,
+            is_read: false,
+            is_admitted: false,
+            subqueue: Subqueue::Shared,
+        }
     }
 
     pub(crate) const fn activation(kind: &'a str, deadline: Option<Deadline>) -> Self {
@@ -135,6 +143,11 @@ impl<'a> Work<'a> {
         if matches!(self.class, Class::Call) { self.read().in_subqueue(Subqueue::Queries) } else { self.read() }
     }
 
+    /// See [`controller::Work::is_admitted`].
+    pub(crate) const fn admitted(self, is_admitted: bool) -> Self {
+        Self { is_admitted, ..self }
+    }
+
     pub(crate) const fn in_subqueue(self, subqueue: Subqueue) -> Self {
         Self { subqueue, ..self }
     }
@@ -147,12 +160,15 @@ impl<'a> Work<'a> {
 }
 
 impl Admission {
-    /// Must be called on the node's runtime.
-    pub(crate) fn new(statistics: Arc<Statistics>) -> Arc<Self> {
+    /// Must be called on the node's runtime. `connections` is the size of the backend's pool, or 0.
+    pub(crate) fn new(statistics: Arc<Statistics>, connections: usize) -> Arc<Self> {
         let runtime = Handle::current();
         Arc::new(Self {
             limited: LimitedMethods::default(),
-            state: Mutex::default(),
+            state: Mutex::new(AdmissionState {
+                controller: Controller::with_connections(connections),
+                has_timer: false,
+            }),
             origin: Instant::now(),
             runtime,
             statistics,
@@ -236,9 +252,9 @@ impl Admission {
 
     #[inline]
     fn describe<'a>(&self, work: Work<'a>) -> controller::Work<'a> {
-        let Work { kind, method, class, deadline, is_read, .. } = work;
+        let Work { kind, method, class, deadline, is_read, is_admitted, .. } = work;
         let deadline = deadline.map(|Deadline { begin, end }| controller::Deadline::new(self.at(begin), self.at(end)));
-        controller::Work { kind, method, id: work.id(), class, deadline, is_read }
+        controller::Work { kind, method, id: work.id(), class, deadline, is_read, is_admitted }
     }
 
     #[inline]

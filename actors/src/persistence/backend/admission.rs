@@ -48,12 +48,13 @@ impl GrainBackend {
     }
 
     /// Queries the user's tables. The first query of a call waits for a permit, so that the calls without one need not.
-    /// Later queries do not wait, because shedding one would waste the first.
-    pub(crate) async fn query(&self, sql: &Sql) -> Result<Vec<SqlRow>, StorageError> {
+    /// Later queries do not wait, because shedding one would waste the first. `is_admitted` says that the call would
+    /// have been shed before it began, if that queue had been full.
+    pub(crate) async fn query(&self, sql: &Sql, is_admitted: bool) -> Result<Vec<SqlRow>, StorageError> {
         let permit = if Running::awaits_first_query() {
             let method = Running::method().map(|running| running.method).unwrap_or_default();
             let work = Work::call(&self.grain.kind, &method, Running::caller_deadline()).queries();
-            self.admission().acquire(work, 0).await.ok_or_else(shed_query)?
+            self.admission().acquire(work.admitted(is_admitted), 0).await.ok_or_else(shed_query)?
         } else {
             self.count_running(|work| work.queries())
         };

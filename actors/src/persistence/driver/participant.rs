@@ -111,6 +111,11 @@ impl Participant<'_> {
         turn.visit = Some(Box::new(visit));
     }
 
+    /// Whether the running turn is a part for which an earlier one holds its grain.
+    pub(crate) fn runs_later_part(self) -> bool {
+        self.pipeline.turn(|turn| turn.visit.as_ref().is_some_and(|visit| visit.call.position() > 0)) == Some(true)
+    }
+
     /// `None` if the running turn is no part.
     pub(crate) fn take_visit(self) -> Option<Box<Visit>> {
         self.pipeline.turn(|turn| turn.visit.take())?

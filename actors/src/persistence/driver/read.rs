@@ -125,7 +125,8 @@ impl Driver {
     pub(crate) async fn select(self: &Arc<Self>, sql: &Sql) -> Result<Vec<SqlRow>, StorageError> {
         self.learn_version().await?;
         self.pipeline.settled().await;
-        self.pipeline.record_failure(self.backend.query(sql).await)
+        let is_admitted = !self.pipeline.serves_from_memory();
+        self.pipeline.record_failure(self.backend.query(sql, is_admitted).await)
     }
 
     /// Loads the version of the record, unless it is known. This must precede all reads: from then on, commits fail if

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::form::{Flood, Form, Lazy};
 use crate::runner::assert_passes;
-use crate::scenario::{Arrivals, Callers, Fault, FaultKind, NEVER, RECOVERY, SECOND, Scenario, Speed, Traffic};
+use crate::scenario::{Arrivals, Callers, Delay, Fault, FaultKind, NEVER, RECOVERY, SECOND, Scenario, Speed, Traffic};
 
 const START: Duration = Duration::from_secs(3);
 
@@ -29,8 +29,15 @@ fn shedding_ends_with_a_stall() {
 #[test]
 fn slow_commits_cause_no_shedding() {
     let changes = Traffic::new(Form::Plain, Arrivals::Even, 150.0);
-    let faults = vec![fault(FaultKind::SlowCommits(SECOND), 8 * SECOND)];
+    let faults = vec![fault(FaultKind::SlowCommits(Delay::constant(SECOND)), 8 * SECOND)];
     assert_passes(&scenario(5_000, changes, faults, 14 * SECOND));
+}
+
+#[test]
+fn commits_that_grow_slower_and_vary_cause_no_shedding() {
+    let changes = Traffic::new(Form::Plain, Arrivals::Even, 150.0);
+    let delay = Delay { mean: SECOND * 8 / 10, ramp: 2 * SECOND, jitter: 0.5 };
+    assert_passes(&scenario(5_000, changes, vec![fault(FaultKind::SlowCommits(delay), 8 * SECOND)], 12 * SECOND));
 }
 
 #[test]

@@ -4,10 +4,13 @@
 //! The latency follows, and uses no capacity. So does the time of a slow commit, a slow query or a lock.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use gristmill_testkit::internal::{DatabaseModel, Host, Operation};
+use rand::SeedableRng as _;
+use rand::rngs::Xoshiro256PlusPlus;
 
 use crate::scenario::{Fault, FaultKind, Speed};
 
@@ -36,6 +39,7 @@ pub(crate) struct Usage {
 
 struct State {
     speed: Speed,
+    random: Xoshiro256PlusPlus,
     /// Empty until the load begins.
     faults: Vec<Fault>,
     origin: Duration,
@@ -56,9 +60,10 @@ struct Connections {
 }
 
 impl Database {
-    pub(crate) fn new(speed: Speed) -> Self {
+    pub(crate) fn new(speed: Speed, seed: u64) -> Self {
         Self(Arc::new(Mutex::new(State {
             speed,
+            random: Xoshiro256PlusPlus::seed_from_u64(seed),
             faults: Vec::new(),
             origin: Duration::ZERO,
             free_at: Duration::ZERO,
@@ -146,10 +151,10 @@ impl State {
 
     fn commit(&mut self, now: Duration, rows: u32) -> Duration {
         let mut end = self.serve(now, self.speed.row_time() * rows);
-        for (kind, end_of_fault) in self.faults_at(now) {
+        for (kind, period) in self.faults_at(now) {
             match kind {
-                FaultKind::Stall => end = end.max(end_of_fault),
-                FaultKind::SlowCommits(time) => end += time,
+                FaultKind::Stall => end = end.max(period.end),
+                FaultKind::SlowCommits(delay) => end += delay.draw(now - period.start, &mut self.random),
                 _ => {}
             }
         }
@@ -161,9 +166,9 @@ impl State {
         let free_at = *self.members.entry(host).or_default().queries.iter().min().unwrap();
         let begin = now.max(free_at);
         let mut end = begin + time;
-        for (kind, end_of_fault) in self.faults_at(begin) {
+        for (kind, period) in self.faults_at(begin) {
             match kind {
-                FaultKind::LockedTable(_) => end = end.max(end_of_fault),
+                FaultKind::LockedTable(_) => end = end.max(period.end),
                 FaultKind::SlowQueries { time, .. } => end += time,
                 _ => {}
             }
@@ -174,22 +179,24 @@ impl State {
 
     fn end_of_row_lock(&self, now: Duration, operation: &Operation) -> Option<Duration> {
         let mut grains = operation.commits().filter_map(|commit| commit.state.as_ref()).map(|state| &state.grain);
-        let (_, end) = self.faults_at(now).find(|(kind, _)| matches!(kind, FaultKind::LockedRows(_)))?;
-        grains.any(|grain| grain.identity.starts_with(LOCKED)).then_some(end)
+        let (_, period) = self.faults_at(now).into_iter().find(|(kind, _)| matches!(kind, FaultKind::LockedRows(_)))?;
+        grains.any(|grain| grain.identity.starts_with(LOCKED)).then_some(period.end)
     }
 
     /// Returns when the answer arrives.
     fn serve(&mut self, now: Duration, time: Duration) -> Duration {
         let begin = self.free_at.max(now);
+        let factor = |(kind, _)| if let FaultKind::LowCapacity(factor) = kind { factor } else { 1 };
+        let time = time * self.faults_at(begin).into_iter().map(factor).product();
         self.usage_at(begin).busy += time;
         self.free_at = begin + time;
         self.free_at + self.speed.latency
     }
 
-    /// The faults that are in effect, each with its end.
-    fn faults_at(&self, time: Duration) -> impl Iterator<Item = (FaultKind, Duration)> {
-        let current = self.faults.iter().filter(move |fault| fault.period.contains(&(time - self.origin)));
-        current.map(|fault| (fault.kind, self.origin + fault.period.end))
+    /// The faults that are in effect, each with its period.
+    fn faults_at(&self, time: Duration) -> Vec<(FaultKind, Range<Duration>)> {
+        let current = self.faults.iter().filter(|fault| fault.period.contains(&(time - self.origin)));
+        current.map(|fault| (fault.kind, self.origin + fault.period.start..self.origin + fault.period.end)).collect()
     }
 
     fn usage_at(&mut self, time: Duration) -> &mut Usage {

@@ -53,6 +53,8 @@ pub(crate) enum Flood {
     Query,
     /// A change that queries a table first.
     Audit,
+    /// An atomic call of two such changes.
+    AtomicAudit,
 }
 
 impl Form {
@@ -64,7 +66,7 @@ impl Form {
             Self::Plain | Self::FirstRead | Self::WriteBehind => 1,
             Self::Hit(Lazy::StoredChange) | Self::Miss(Lazy::StoredChange) | Self::Flood(Flood::Audit) => 1,
             Self::Hit(Lazy::KeyedMemoryChange) | Self::Miss(Lazy::KeyedMemoryChange) => 4,
-            Self::Keyed | Self::First | Self::Flood(Flood::Keyed | Flood::First) => 2,
+            Self::Keyed | Self::First | Self::Flood(Flood::Keyed | Flood::First | Flood::AtomicAudit) => 2,
             Self::Atomic | Self::Flood(Flood::Atomic) => 4,
             Self::Durable | Self::Miss(Lazy::Sender) | Self::Flood(Flood::Durable) => 6,
             Self::Scheduled | Self::Published => 10,
@@ -81,6 +83,16 @@ impl Form {
             // A call may have to wait for the previous commit of its grain.
             Self::Queued | Self::Atomic | Self::Flood(Flood::Atomic) => 2,
             _ => 1,
+        }
+    }
+
+    /// The queries of a call, one after the other.
+    pub(crate) const fn queries(self) -> u32 {
+        match self {
+            Self::Miss(Lazy::Sender) => 0,
+            Self::Miss(_) | Self::Flood(Flood::Query | Flood::Audit) => 1,
+            Self::Flood(Flood::AtomicAudit) => 2,
+            _ => 0,
         }
     }
 
@@ -159,6 +171,10 @@ impl Form {
             Self::Flood(Flood::Durable) => crowd.forward().once(key).deadline(timeout).await,
             Self::Flood(Flood::Query) => crowd.report().deadline(timeout).await,
             Self::Flood(Flood::Audit) => crowd.audit().deadline(timeout).await,
+            Self::Flood(Flood::AtomicAudit) => {
+                let other = CrowdClient::new(context, partner);
+                context.atomically((crowd.audit(), other.audit())).deadline(timeout).await.map(drop)
+            }
         }
     }
 }

@@ -9,7 +9,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use crate::database::QUERY_CONNECTIONS;
 use crate::form::{Flood, Form, Lazy};
 use crate::scenario::{
-    Arrivals, Callers, Fault, FaultKind, NEVER, RECOVERY, REPORT_RECOVERY, SECOND, Scenario, Speed, Traffic,
+    Arrivals, Callers, Delay, Fault, FaultKind, NEVER, RECOVERY, REPORT_RECOVERY, SECOND, Scenario, Speed, Traffic,
 };
 
 const HEALTHY: [Form; 16] = [
@@ -31,6 +31,13 @@ const HEALTHY: [Form; 16] = [
     Form::Hit(Lazy::Sender),
 ];
 
+const FLOODS_OF_QUERIES: [Form; 4] = [
+    Form::Flood(Flood::Query),
+    Form::Flood(Flood::Audit),
+    Form::Flood(Flood::AtomicAudit),
+    Form::Miss(Lazy::MemoryChange),
+];
+
 const TIMEOUTS: [u64; 7] = [400, 1_000, 2_500, 5_000, 5_000, 5_000, 30_000];
 
 /// The rate of calls that write nothing.
@@ -42,6 +49,9 @@ const ROWS_IN_FLIGHT_WITH_IMPORT: u32 = 40;
 
 /// The part of a timeout that a round trip needs beside a flood of calls.
 const FLOOD_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A commit that first waits for a connection takes about as long as the highest target of admission control.
+const MAX_DELAY: Duration = Duration::from_millis(1_500);
 
 struct Generator {
     random: Xoshiro256PlusPlus,
@@ -172,8 +182,15 @@ impl Generator {
                 let import = FaultKind::Import { items: self.random.random_range(20..80), has_jobs: true };
                 (import, SECOND)
             }
+            (4, _) if !has_overload => {
+                (FaultKind::LowCapacity(self.random.random_range(4..10)), self.milliseconds(3_000, 8_000))
+            }
             (choice, _) if choice % 3 != 0 && self.floods().next().is_none() => {
-                (FaultKind::SlowCommits(self.milliseconds(200, 1_200)), self.milliseconds(3_000, 12_000))
+                let ramp = if self.random.random() { self.milliseconds(1_000, 10_000) } else { Duration::ZERO };
+                let jitter = self.pick(&[0.0, 0.0, 0.5, 1.0]);
+                let mean = self.milliseconds(200, 1_200).min(MAX_DELAY.div_f64(1.0 + jitter));
+                let delay = Delay { mean, ramp, jitter };
+                (FaultKind::SlowCommits(delay), ramp + self.milliseconds(3_000, 12_000))
             }
             _ => (FaultKind::Stall, self.milliseconds(300, 2_800)),
         }
@@ -186,9 +203,8 @@ impl Generator {
         let traffic = if self.random.random() {
             Traffic { per_second: capacity / 4.0, ..self.misses() }
         } else {
-            let form =
-                self.pick(&[Form::Flood(Flood::Query), Form::Flood(Flood::Audit), Form::Miss(Lazy::MemoryChange)]);
-            Traffic::new(form, Arrivals::Random, 3.0 * capacity)
+            let form = self.pick(&FLOODS_OF_QUERIES);
+            Traffic::new(form, Arrivals::Random, 3.0 * capacity / f64::from(form.queries()))
         };
         FaultKind::SlowQueries { time, traffic }
     }

@@ -65,9 +65,10 @@ impl Observed<'_> {
     /// Whether a fault asks more of the database than it can do.
     fn exceeds_capacity(&self, fault: &Fault) -> bool {
         match fault.kind {
-            FaultKind::Flood(_) | FaultKind::Import { .. } => true,
+            FaultKind::Flood(_) | FaultKind::Import { .. } | FaultKind::LowCapacity(_) => true,
             FaultKind::SlowQueries { time, traffic } => {
-                traffic.per_second * time.as_secs_f64() > (QUERY_CONNECTIONS * self.scenario.members) as f64
+                let queries = traffic.per_second * f64::from(traffic.form.queries());
+                queries * time.as_secs_f64() > (QUERY_CONNECTIONS * self.scenario.members) as f64
             }
             FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::LockedTable(_) | FaultKind::LockedRows(_) => {
                 false

@@ -66,7 +66,7 @@ pub(crate) fn run(scenario: &Scenario, seed: u64) -> Outcome {
 
 async fn perform<'a>(world: &World, scenario: &'a Scenario) -> Observed<'a> {
     let journal = Journal::new(world);
-    let database = Database::new(scenario.speed);
+    let database = Database::new(scenario.speed, world.random(0..u64::MAX));
     world.set_database_model(database.clone());
     let client = world.start(scenario.members, kinds(&journal)).await;
     let sender = |(position, stream)| Sender::new(world, position, &stream);
@@ -121,7 +121,7 @@ async fn prepare(context: &ClusterContext, senders: &[Sender]) {
     for sender in senders.iter().filter(|sender| !sender.traffic.form.activates()) {
         let form = sender.traffic.form;
         let mut names = Vec::from_iter((0..sender.grains()).map(|number| sender.name(number)));
-        if matches!(form, Form::Atomic | Form::Flood(Flood::Atomic)) {
+        if matches!(form, Form::Atomic | Form::Flood(Flood::Atomic | Flood::AtomicAudit)) {
             names.extend(names.clone().into_iter().map(|name| name + "+"));
         }
         let activate = |name: String| async move { form.prepare(context, &name).await.unwrap() };

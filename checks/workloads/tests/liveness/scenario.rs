@@ -3,7 +3,9 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::form::{Flood, Form, Lazy};
+use rand::{Rng, RngExt as _};
+
+use crate::form::{Form, Lazy};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -69,8 +71,10 @@ pub(crate) struct Fault {
 pub(crate) enum FaultKind {
     /// No commit ends.
     Stall,
-    /// Each commit takes this much longer, whatever its size.
-    SlowCommits(Duration),
+    /// Each commit takes longer, whatever its size.
+    SlowCommits(Delay),
+    /// Each row takes this many times as long, so that the healthy calls may exceed the capacity.
+    LowCapacity(u32),
     /// Each query takes this long, and this traffic runs them.
     SlowQueries { time: Duration, traffic: Traffic },
     /// No query ends, and this traffic runs them.
@@ -81,6 +85,15 @@ pub(crate) enum FaultKind {
     Flood(Traffic),
     /// Durable calls reach this many new grains, which may then run a job.
     Import { items: u32, has_jobs: bool },
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Delay {
+    pub(crate) mean: Duration,
+    /// The time over which it grows from zero.
+    pub(crate) ramp: Duration,
+    /// The fraction by which that of one commit may differ from the mean.
+    pub(crate) jitter: f64,
 }
 
 /// The calls of healthy traffic or of a fault.
@@ -129,17 +142,29 @@ impl Speed {
     }
 }
 
+impl Delay {
+    pub(crate) const fn constant(mean: Duration) -> Self {
+        Self { mean, ramp: Duration::ZERO, jitter: 0.0 }
+    }
+
+    pub(crate) fn longest(self) -> Duration {
+        self.mean.mul_f64(1.0 + self.jitter)
+    }
+
+    /// `elapsed` is the time since the fault began.
+    pub(crate) fn draw(self, elapsed: Duration, random: &mut impl Rng) -> Duration {
+        let reached = if elapsed < self.ramp { elapsed.div_duration_f64(self.ramp) } else { 1.0 };
+        self.mean.mul_f64(reached * (1.0 + self.jitter * random.random_range(-1.0..1.0)))
+    }
+}
+
 impl Traffic {
     pub(crate) const fn new(form: Form, arrivals: Arrivals, per_second: f64) -> Self {
         Self { form, arrivals, per_second, timeout: DEFAULT_TIMEOUT }
     }
 
     pub(crate) const fn runs_queries(self) -> bool {
-        matches!(
-            self.form,
-            Form::Miss(Lazy::MemoryChange | Lazy::KeyedMemoryChange | Lazy::StoredChange | Lazy::Read)
-                | Form::Flood(Flood::Query | Flood::Audit)
-        )
+        self.form.queries() > 0
     }
 
     /// The calls that arrive at once.
@@ -154,7 +179,7 @@ impl Traffic {
 impl Fault {
     pub(crate) const fn traffic(&self) -> Option<Traffic> {
         match self.kind {
-            FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::Import { .. } => None,
+            FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::LowCapacity(_) | FaultKind::Import { .. } => None,
             FaultKind::SlowQueries { traffic, .. }
             | FaultKind::LockedTable(traffic)
             | FaultKind::LockedRows(traffic)
@@ -164,7 +189,7 @@ impl Fault {
 
     pub(crate) const fn traffic_mut(&mut self) -> Option<&mut Traffic> {
         match &mut self.kind {
-            FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::Import { .. } => None,
+            FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::LowCapacity(_) | FaultKind::Import { .. } => None,
             FaultKind::SlowQueries { traffic, .. }
             | FaultKind::LockedTable(traffic)
             | FaultKind::LockedRows(traffic)

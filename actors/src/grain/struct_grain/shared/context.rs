@@ -85,7 +85,7 @@ impl<G: GrainState> View<G> {
     /// # Errors
     /// The statement is invalid or would modify data, or the storage backend has failed.
     pub async fn query(&self, sql: Sql) -> Result<Vec<SqlRow>, CallError> {
-        Ok(self.0.scope.driver.backend.query(&sql).await.map_err(changed_nothing)?)
+        Ok(self.0.scope.driver.backend.query(&sql, true).await.map_err(changed_nothing)?)
     }
 }
 

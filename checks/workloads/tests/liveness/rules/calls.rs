@@ -44,7 +44,10 @@ pub(super) fn flood_is_shed(observed: &Observed<'_>) -> Result<(), String> {
     for (position, stream) in observed.scenario.streams().iter().enumerate() {
         let Some(fault) = stream.fault.filter(|fault| observed.exceeds_capacity(fault)) else { continue };
         // The throughput shows only after several queries have ended, so these have to fit the timeout.
-        let queries = if let FaultKind::SlowQueries { time, .. } = fault.kind { 4 * time } else { Duration::ZERO };
+        let queries = match fault.kind {
+            FaultKind::SlowQueries { time, traffic } => 4 * traffic.form.queries() * time,
+            _ => Duration::ZERO,
+        };
         if queries > stream.traffic.timeout {
             continue;
         }
@@ -92,8 +95,12 @@ fn exposure_of(observed: &Observed<'_>, traffic: Traffic, sent: Duration) -> Exp
     }
     let delay = match fault.kind {
         FaultKind::Flood(spike) if spike.form == traffic.form => return Exposure::Affected,
+        // Whether a change of that method will commit shows only after it has run.
+        FaultKind::LowCapacity(_) if traffic.form.round_trips() > 0 || traffic.form == Form::Hit(Lazy::Sender) => {
+            return Exposure::Affected;
+        }
         FaultKind::Stall if traffic.form.commits() => period.end - period.start,
-        FaultKind::SlowCommits(time) if traffic.form.commits() => time,
+        FaultKind::SlowCommits(delay) if traffic.form.commits() => delay.longest(),
         _ => return Exposure::Unaffected,
     };
     let has_capacity = !observed.scenario.faults.iter().any(|it| matches!(it.kind, FaultKind::Flood(_)));

@@ -50,7 +50,9 @@ pub(super) fn cause_is_reported(observed: &Observed<'_>) -> Result<(), String> {
                 Err(format!("no overload is reported at {at:?}: {problems:?}"))
             })
         }
-        FaultKind::SlowCommits(time) if time > SECOND / 2 && period.end - period.start >= SLOWNESS_DETECTION => {
+        FaultKind::SlowCommits(delay)
+            if delay.mean > SECOND / 2 && period.end - period.start >= delay.ramp + SLOWNESS_DETECTION =>
+        {
             let is_reported = during(period.start..period.end + RECOVERY).any(|it| has(it, "storage_slow", "writes"));
             if is_reported || !has_commits(observed) { Ok(()) } else { Err("no slow database is reported".into()) }
         }

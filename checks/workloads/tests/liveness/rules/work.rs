@@ -18,7 +18,7 @@ pub(super) fn background_progress(observed: &Observed<'_>) -> Result<(), String>
     for (stream, traffic) in scenario.healthy.iter().enumerate().filter(|(_, it)| it.form.sends_work()) {
         let delays = |kind| match kind {
             FaultKind::Flood(spike) => spike.form == traffic.form,
-            kind => matches!(kind, FaultKind::Stall | FaultKind::SlowCommits(_)),
+            kind => matches!(kind, FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::LowCapacity(_)),
         };
         let unblocked = scenario.faults.iter().filter(|fault| delays(fault.kind)).map(|fault| fault.period.end).max();
         for call in observed.calls_of(stream) {
