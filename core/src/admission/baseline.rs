@@ -5,10 +5,11 @@
 //! period: their permits return, and one of them commits alone. The periods follow the wall clock, so that all members
 //! drain together. BBR measures the round-trip time like this (Cardwell et al., ACM Queue 14.5, 2016).
 //!
-//! Healthy work cannot wait for two periods. So the baseline also rises at once if the latency [jumps](Latency). A
-//! stall or a large batch can look like that, and a class that exceeds the capacity would fill any window. Such a class
-//! ignores jumps. If a jump has come first, its window may take in the whole load of this member, at the expense of the
-//! others. Nothing then waits, so a high baseline is also tested by a short drain, which healthy calls can afford.
+//! Healthy work cannot wait for two periods. So a higher baseline is *suspected* at once if the latency
+//! [jumps](Latency), or if the [throughput falls](MeanLatency). That opens the window. A stall, a large batch or a loss
+//! of capacity can look the same, so the suspicion ends when calls exceed the capacity anyway. Until then, the window
+//! may take in the whole load of this member, at the expense of the others. Nothing then waits, so a high estimate is
+//! also tested by a short drain, which healthy calls can afford.
 
 use core::time::Duration;
 
@@ -51,6 +52,8 @@ struct Drain {
     until: Micros,
     /// The permits that the draining queues hold.
     permits: u32,
+    /// When they last got one.
+    last_grant: Micros,
     /// The commits that have been alone.
     commits: u8,
 }
@@ -65,23 +68,29 @@ impl Baseline {
         }
     }
 
+    /// Background work has no deadline to protect, so it takes a jump for the baseline until it exceeds the capacity.
     #[inline]
     pub(super) fn of(&self, class: Class) -> Micros {
         let lowest = match (self.current, self.previous) {
             (Some(current), Some(previous)) => current.min(previous),
             (current, previous) => current.or(previous).unwrap_or_default(),
         };
-        if class == Class::Background && self.exceeds_capacity(class) {
-            lowest
-        } else {
+        if class == Class::Background && !self.exceeds_capacity(class) {
             lowest.max(self.latency.lowest)
+        } else {
+            lowest
         }
     }
 
-    /// A latency that may be the new baseline. See [`MeanLatency`].
+    /// It has a margin for the mean, which lags behind a latency that is still growing.
     #[inline]
-    pub(super) const fn suspected(&self) -> Micros {
-        self.mean.lowest
+    pub(super) fn suspected(&self) -> Micros {
+        self.latency.lowest.max(self.mean.lowest * 3 / 2)
+    }
+
+    /// The highest of the estimates.
+    pub(super) fn highest(&self) -> Micros {
+        self.of(Class::Call).max(self.latency.lowest).max(self.mean.lowest)
     }
 
     #[inline]
@@ -109,7 +118,7 @@ impl Baseline {
 
     /// Whether recent commits take three times the baseline. A target that follows the baseline causes less.
     pub(super) fn is_mostly_queueing(&self) -> bool {
-        self.recent >= 3 * self.of(Class::Call)
+        self.recent >= 3 * self.highest()
     }
 
     #[inline]
@@ -147,33 +156,40 @@ impl Baseline {
 
     /// Whether it exceeds `high`, and commits wait in a queue as well.
     pub(super) fn is_doubtful(&self, high: Micros) -> bool {
-        let baseline = self.of(Class::Call).max(self.suspected());
+        let baseline = self.highest();
         baseline > high && self.mean.last >= baseline * 3 / 2
     }
 
     /// Tests a doubtful baseline. If it consists of queueing, a commit after this pause halves it.
     pub(super) fn begin_short_drain(&mut self, permits: u32) {
-        self.begin_drain_for(self.recent.saturating_sub(self.of(Class::Call) / 2).min(PERIOD / 2), permits);
+        self.begin_drain_for(self.recent.saturating_sub(self.highest() / 2).min(PERIOD / 2), permits);
     }
 
     const fn begin_drain_for(&mut self, time: Micros, permits: u32) {
-        self.drain = Drain { began: self.now, until: self.now + time, permits, commits: 0 };
+        self.drain = Drain { began: self.now, until: self.now + time, permits, last_grant: self.now, commits: 0 };
     }
 
     /// Whether the draining queues may have a permit, or `None` if the drain has ended.
     #[inline]
     pub(super) fn drain_has_room(&self, now: Micros) -> Option<bool> {
-        (now < self.drain.until && self.drain.commits < COMMITS_PER_DRAIN).then_some(self.drain.permits == 0)
+        (now < self.drain.until && self.drain.commits < COMMITS_PER_DRAIN)
+            .then(|| self.drain.permits == 0 || self.is_drain_stuck())
     }
 
     #[inline]
     pub(super) const fn add_to_drain(&mut self) {
-        self.drain.permits += 1;
+        self.drain.permits = if self.is_drain_stuck() { 1 } else { self.drain.permits + 1 };
+        self.drain.last_grant = self.now;
     }
 
     #[inline]
     pub(super) const fn remove_from_drain(&mut self) {
-        self.drain.permits -= 1;
+        self.drain.permits = self.drain.permits.saturating_sub(1);
+    }
+
+    /// Whether its permits should have returned. They wait for a lock then, and not in the queue of the backend.
+    const fn is_drain_stuck(&self) -> bool {
+        self.now - self.drain.last_grant > self.recent
     }
 
     /// Notes a commit of a draining queue, after its permit was removed.

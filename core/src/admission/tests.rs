@@ -305,7 +305,7 @@ fn queue_that_a_stall_has_left_is_no_baseline() {
             in_flight.push_back((free_at, grant));
         }
     }
-    assert_eq!(controller.window.target(Class::Call), TARGET_MICROS);
+    assert_eq!(controller.window.allowed_latency(Class::Call, window::LONG_TIMEOUT), TARGET_MICROS);
 }
 
 #[test]
@@ -421,6 +421,16 @@ fn probes_pass_stuck_work_that_keeps_arriving() {
     }
     let probes = [250, 500].map(|now| controller.poll(at(now)).unwrap().0);
     assert_eq!(probes, ["stuck", "healthy"]);
+}
+
+#[test]
+fn stuck_commit_does_not_prolong_a_drain() {
+    let mut member = Member::default();
+    member.run(399, |member| member.offer(call("add", member.now), 10));
+    // The drain begins with the next commit, and the one after that never ends.
+    member.backend.remove(1);
+    member.run(200, |member| member.offer(call("add", member.now), 10));
+    assert!(member.completed("add") >= 580, "{}", member.completed("add"));
 }
 
 #[test]

@@ -72,14 +72,14 @@ impl Window {
         raised(target_of_class(class), self.baseline.of(class))
     }
 
-    /// The latency of commits at which permits stop growing. Calls may exceed their target while a higher baseline is
-    /// suspected. They do not if that would make them late, and an overload is still measured by the target. So a wrong
-    /// suspicion ends with the first round in which calls have waited.
+    /// The latency of commits at which permits stop growing. While a higher baseline is suspected, that of calls may
+    /// be up to half of their timeout. An overload is still measured by the target. So a wrong suspicion ends with the
+    /// first round in which calls have waited.
     #[inline]
     pub(super) fn allowed_latency(&self, class: Class, timeout: u32) -> Micros {
         let target = raised(target_of(timeout), self.baseline.of(class));
         let suspected = if class == Class::Background { 0 } else { self.baseline.suspected() };
-        target.max((3 * suspected).min(Micros::from(timeout) * 2 / 5))
+        target.max((2 * suspected).min(Micros::from(timeout / 2)))
     }
 
     #[inline]
@@ -93,7 +93,7 @@ impl Window {
 
     /// Whether a burst of such calls would time out while the window grows.
     pub(super) fn grows_too_slowly_for(&self, deadline: Deadline) -> bool {
-        deadline.timeout() < RAMP_UP_ROUND_TRIPS * self.baseline.of(Class::Call)
+        deadline.timeout() < RAMP_UP_ROUND_TRIPS * self.baseline.highest()
     }
 
     /// Records the rows that the return of a permit has earned.

@@ -65,6 +65,14 @@ pub(crate) const DEFECTS: &[Defect] = &[
         text: "pause > earlier * 3 / 2 + MIN_JUMP",
         replacement: "!$ON && $0",
     },
+    // The same for commits that grow slower gradually, or whose latency varies.
+    Defect {
+        name: "NoFall",
+        rule: "no_harm",
+        file: "core/src/admission/estimate.rs",
+        text: "FALLEN.contains(&(throughput / self.demand))",
+        replacement: "!$ON && $0",
+    },
     // The baseline includes the queue of a flood.
     Defect {
         name: "NoDrain",

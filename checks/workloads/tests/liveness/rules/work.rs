@@ -39,7 +39,7 @@ pub(super) fn background_progress(observed: &Observed<'_>) -> Result<(), String>
 /// That matters most for an import, which has to keep its batches short.
 pub(super) fn capacity_is_used(observed: &Observed<'_>) -> Result<(), String> {
     /// The time for which the database is measured, at the end of a fault or of the run.
-    const SECONDS: u64 = 5;
+    const SECONDS: u64 = 8;
 
     let faults = observed.scenario.faults.iter();
     for fault in faults.filter(|fault| matches!(fault.kind, FaultKind::Flood(_) | FaultKind::Import { .. })) {
