@@ -189,7 +189,9 @@ impl Crowd {
         view.query(Sql::new(QUERY)).await.map(drop)
     }
 
+    /// Other calls fill the queue between its start and its query.
     pub(crate) async fn audit(&mut self, turn: &Turn<Self>) -> Result<(), CallError> {
+        tokio::time::sleep(Duration::from_millis(50)).await;
         turn.query(Sql::new(QUERY)).await?;
         self.count += 1;
         Ok(())

@@ -57,6 +57,14 @@ pub(crate) const DEFECTS: &[Defect] = &[
         text: "if matches!(self.class, Class::Call)",
         replacement: "$0 && !$ON",
     },
+    // The query of a stored change is shed after that has begun.
+    Defect {
+        name: "ShedTwice",
+        rule: "flood_is_shed",
+        file: "core/src/admission/queue.rs",
+        text: "!work.is_admitted",
+        replacement: "($ON || $0)",
+    },
     // Slow commits raise the baseline only after two periods.
     Defect {
         name: "NoJump",
