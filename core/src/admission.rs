@@ -35,6 +35,7 @@
 
 mod baseline;
 pub mod cpu;
+mod demand;
 mod estimate;
 mod permits;
 mod queue;
@@ -115,6 +116,8 @@ pub struct Report {
 struct Period {
     first: Micros,
     last: Micros,
+    /// Commits that are merely slow also delay work, and shed the calls whose timeouts they exceed.
+    is_certain: bool,
 }
 
 impl<T> Default for Admission<T> {
@@ -192,7 +195,7 @@ impl<T> Admission<T> {
         let now = self.advance(now);
         let sheds = self.update_for(now, work, |queue, window| queue.sheds(now, work, behind, window));
         if sheds {
-            self.note_overload(now);
+            self.note_overload(now, work.queue());
         }
         sheds
     }
@@ -278,7 +281,7 @@ impl<T> Admission<T> {
         if now - waiter.since >= LONG_WAIT
             && self.queues.get(&id).is_some_and(|queue| queue.lacks_capacity(now, &self.window))
         {
-            self.note_overload(now);
+            self.note_overload(now, id);
         }
         Some((waiter.notify, grant))
     }
@@ -333,10 +336,12 @@ impl<T> Admission<T> {
         backlogged.iter().filter_map(rank).min().map(|(_, id)| id)
     }
 
-    fn note_overload(&mut self, now: Micros) {
+    fn note_overload(&mut self, now: Micros, id: QueueId) {
         let continues = |overload: &Period| now - overload.last < MAX_OVERLOAD_GAP || overload.is_reported(now);
-        let first = self.overload.filter(continues).map_or(now, |overload| overload.first);
-        self.overload = Some(Period { first, last: now });
+        let overload = self.overload.filter(continues).unwrap_or(Period { first: now, last: now, is_certain: false });
+        let commits = self.queues.get(&id).is_some_and(|queue| queue.permits.has_committed);
+        let is_certain = overload.is_certain || !commits || self.window.baseline.has_shown_queue();
+        self.overload = Some(Period { last: now, is_certain, ..overload });
     }
 
     fn forget_if_served(&mut self, id: QueueId) {
@@ -395,6 +400,6 @@ impl<T> Admission<T> {
 
 impl Period {
     const fn is_reported(self, now: Micros) -> bool {
-        self.last - self.first >= MIN_OVERLOAD && now - self.last < OVERLOAD_RETENTION
+        self.is_certain && self.last - self.first >= MIN_OVERLOAD && now - self.last < OVERLOAD_RETENTION
     }
 }

@@ -7,19 +7,21 @@
 //!
 //! Healthy work cannot wait for two periods. So a higher baseline is *suspected* at once if the latency
 //! [jumps](Latency), or if the [throughput falls](MeanLatency). That opens the window. A stall, a large batch or a loss
-//! of capacity can look the same, so the suspicion ends when calls exceed the capacity anyway. Until then, the window
-//! may take in the whole load of this member, at the expense of the others. Nothing then waits, so a high estimate is
-//! also tested by a short drain, which healthy calls can afford.
+//! of capacity can look the same. The suspicion therefore ends if calls exceed the capacity anyway. It also ends if the
+//! load has risen, or this member would take the whole backend from the others. If nothing waits, a high estimate is
+//! tested by a short drain, which healthy calls can afford.
 
 use core::time::Duration;
 
-use super::estimate::{Latency, MeanLatency};
+use super::demand::MeanLatency;
+use super::estimate::Latency;
 use super::work::{Class, Micros, micros};
 use crate::time::Timestamp;
 
 const PERIOD: Micros = 4_000_000;
 
-/// The first commit that is alone on its member may still wait for those of other members.
+/// The first commit that is alone on its member may still wait for those of other members. It suffices if it confirms
+/// the baseline.
 const COMMITS_PER_DRAIN: u8 = 2;
 
 /// The recent latency falls by this fraction with each faster commit.
@@ -56,6 +58,10 @@ struct Drain {
     last_grant: Micros,
     /// The commits that have been alone.
     commits: u8,
+    /// The recent latency before it.
+    recent: Micros,
+    /// A commit in it has taken half of that.
+    has_shown_queue: bool,
 }
 
 impl Baseline {
@@ -116,6 +122,11 @@ impl Baseline {
         since < self.last_began && self.now - since > min_age.max(2 * self.recent)
     }
 
+    /// Whether a recent drain has lowered the latency. That of a slow backend would have stayed.
+    pub(super) const fn has_shown_queue(&self) -> bool {
+        self.drain.has_shown_queue && self.now - self.drain.began < PERIOD
+    }
+
     /// Whether recent commits take three times the baseline. A target that follows the baseline causes less.
     pub(super) fn is_mostly_queueing(&self) -> bool {
         self.recent >= 3 * self.highest()
@@ -127,8 +138,12 @@ impl Baseline {
         self.last_began = now - latency;
         if (self.drain.began..self.drain.until).contains(&self.last_began) {
             self.mean.record_in_drain(now, latency);
+            self.drain.has_shown_queue |= 2 * latency <= self.drain.recent;
         } else {
-            self.mean.record(now, latency, rows);
+            self.mean.record(now, latency, rows, self.of(Class::Call));
+        }
+        if self.mean.has_load_risen() {
+            self.latency.lowest = 0;
         }
         self.recent = latency.max(self.recent - self.recent / RECENT_DIVISOR);
         self.current = Some(self.current.map_or(latency, |lowest| lowest.min(latency)));
@@ -165,8 +180,15 @@ impl Baseline {
         self.begin_drain_for(self.recent.saturating_sub(self.highest() / 2).min(PERIOD / 2), permits);
     }
 
-    const fn begin_drain_for(&mut self, time: Micros, permits: u32) {
-        self.drain = Drain { began: self.now, until: self.now + time, permits, last_grant: self.now, commits: 0 };
+    fn begin_drain_for(&mut self, time: Micros, permits: u32) {
+        self.drain = Drain {
+            began: self.now,
+            until: self.now + time,
+            permits,
+            last_grant: self.now,
+            recent: self.recent,
+            ..Drain::default()
+        };
     }
 
     /// Whether the draining queues may have a permit, or `None` if the drain has ended.
@@ -194,9 +216,10 @@ impl Baseline {
 
     /// Notes a commit of a draining queue, after its permit was removed.
     #[inline]
-    pub(super) const fn record_in_drain(&mut self, began: Micros) {
+    pub(super) fn record_in_drain(&mut self, began: Micros) {
         if self.drain.permits == 0 && began > self.drain.began {
-            self.drain.commits = self.drain.commits.saturating_add(1);
+            let confirms = self.previous.is_some_and(|it| self.now - began <= it * 5 / 4);
+            self.drain.commits = if confirms { COMMITS_PER_DRAIN } else { self.drain.commits.saturating_add(1) };
         }
     }
 }

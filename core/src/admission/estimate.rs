@@ -1,9 +1,5 @@
 //! Estimates the throughput of the backend, and the part of its latency that is not queueing.
 
-use core::mem::replace;
-use core::ops::Range;
-
-use super::window::TARGET_MICROS;
 use super::work::Micros;
 
 /// The throughput is decayed at most this often.
@@ -11,17 +7,6 @@ const DECAY_INTERVAL: Micros = 5_000;
 
 /// A pause is a jump if it exceeds an earlier one by this, and by a half. Less is common with batches of varying size.
 const MIN_JUMP: Micros = 150_000;
-
-/// An interval has at least this many commits.
-const MIN_COMMITS: u64 = 8;
-
-/// The throughput has fallen if it is this fraction of the demand. A lower one comes with a jump, or else the backend
-/// has lost capacity.
-const FALLEN: Range<f32> = 0.33..0.9;
-
-/// The time constants of the demand, in microseconds.
-const RISING_DEMAND: f32 = 700_000.0;
-const FALLING_DEMAND: f32 = 5_000_000.0;
 
 /// The permits or rows that are returned in a microsecond, as an exponential moving average.
 #[derive(Debug, Default)]
@@ -43,29 +28,6 @@ pub(super) struct Latency {
     last_success: Option<Micros>,
 }
 
-/// The lowest mean latency of commits since their throughput last fell below the demand.
-///
-/// Commits that grow slower gradually, or whose latency varies, cause no pause. They lower the throughput, which a
-/// flood does not. But so does a backend that has lost capacity, so this is no baseline.
-#[derive(Debug, Default)]
-pub(super) struct MeanLatency {
-    pub(super) lowest: Micros,
-    /// That of the last interval.
-    pub(super) last: Micros,
-    interval: Interval,
-    /// The rows per microsecond while commits were fast, so that permits did not limit them.
-    demand: f32,
-}
-
-/// It begins and ends with a commit, so that it has whole batches.
-#[derive(Debug, Default)]
-struct Interval {
-    began: Micros,
-    commits: u64,
-    rows: u64,
-    total_latency: Micros,
-}
-
 impl Throughput {
     /// What is returned in `period`. That is also the time constant of the average, so a longer period
     /// takes effect at once, and bridges the pause that has caused it.
@@ -81,6 +43,11 @@ impl Throughput {
             self.decayed = now;
         }
         self.rate += returned / period as f32;
+    }
+
+    /// Skips the time since the last record.
+    pub(super) const fn hold(&mut self, now: Micros) {
+        self.decayed = now;
     }
 
     #[inline]
@@ -103,41 +70,5 @@ impl Latency {
             self.end_of_pause = now;
         }
         self.last_success = Some(now);
-    }
-}
-
-impl MeanLatency {
-    #[inline]
-    pub(super) fn record(&mut self, now: Micros, latency: Micros, rows: u16) {
-        self.interval.commits += 1;
-        self.interval.rows += u64::from(rows);
-        self.interval.total_latency += latency;
-        if now - self.interval.began >= TARGET_MICROS && self.interval.commits >= MIN_COMMITS {
-            self.end_interval(now);
-        }
-    }
-
-    /// A drain lowers the throughput on purpose, so its interval does not count.
-    pub(super) fn record_in_drain(&mut self, now: Micros, latency: Micros) {
-        self.lowest = self.lowest.min(latency);
-        self.interval = Interval { began: now, ..Interval::default() };
-    }
-
-    pub(super) const fn note_excess(&mut self) {
-        self.lowest = 0;
-        self.demand = 0.0;
-    }
-
-    #[cold]
-    fn end_interval(&mut self, now: Micros) {
-        let interval = replace(&mut self.interval, Interval { began: now, ..Interval::default() });
-        let length = (now - interval.began) as f32;
-        let throughput = interval.rows as f32 / length;
-        self.last = interval.total_latency / interval.commits;
-        self.lowest = if FALLEN.contains(&(throughput / self.demand)) { self.last } else { self.lowest.min(self.last) };
-        if self.last < TARGET_MICROS / 2 {
-            let time_constant = if throughput > self.demand { RISING_DEMAND } else { FALLING_DEMAND };
-            self.demand = throughput + (self.demand - throughput) * libm::expf(-length / time_constant);
-        }
     }
 }

@@ -157,6 +157,7 @@ impl Permits {
     #[inline]
     pub(super) fn finish(&mut self, now: Micros, grant: Grant, outcome: WorkOutcome, window: &mut Window) {
         let latency = grant.latency(now);
+        let is_draining = self.class == Class::Call && self.drain_has_room(now, window).is_some();
         self.uncount(grant.number, window);
         self.uncount_overtaken(now, grant, outcome, window);
         match outcome {
@@ -177,6 +178,11 @@ impl Permits {
             WorkOutcome::Other => {}
         }
 
+        if is_draining {
+            // Otherwise the member whose drain ends last would lose its window to the others.
+            self.throughput.hold(now);
+            return window.hold(now);
+        }
         let earned = self.earned(latency as f32, grant, outcome, window);
         self.throughput.record(now, self.allowed_latency(LONG_TIMEOUT, grant.is_read, window), earned);
         if !grant.is_read {

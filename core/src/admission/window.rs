@@ -96,6 +96,11 @@ impl Window {
         deadline.timeout() < RAMP_UP_ROUND_TRIPS * self.baseline.highest()
     }
 
+    /// Keeps the window of calls as it is, instead of recording the return of a permit.
+    pub(super) const fn hold(&mut self, now: Micros) {
+        self.for_calls.hold(now);
+    }
+
     /// Records the rows that the return of a permit has earned.
     #[inline]
     pub(super) fn record(&mut self, now: Micros, latency: Micros, rows: f32) {

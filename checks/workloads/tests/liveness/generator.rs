@@ -50,9 +50,6 @@ const ROWS_IN_FLIGHT_WITH_IMPORT: u32 = 40;
 /// The part of a timeout that a round trip needs beside a flood of calls.
 const FLOOD_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A commit that first waits for a connection takes about as long as the highest target of admission control.
-const MAX_DELAY: Duration = Duration::from_millis(1_500);
-
 struct Generator {
     random: Xoshiro256PlusPlus,
     scenario: Scenario,
@@ -187,9 +184,7 @@ impl Generator {
             }
             (choice, _) if choice % 3 != 0 && self.floods().next().is_none() => {
                 let ramp = if self.random.random() { self.milliseconds(1_000, 10_000) } else { Duration::ZERO };
-                let jitter = self.pick(&[0.0, 0.0, 0.5, 1.0]);
-                let mean = self.milliseconds(200, 1_200).min(MAX_DELAY.div_f64(1.0 + jitter));
-                let delay = Delay { mean, ramp, jitter };
+                let delay = Delay { mean: self.milliseconds(200, 1_200), ramp, jitter: self.pick(&[0.0, 0.0, 0.5]) };
                 (FaultKind::SlowCommits(delay), ramp + self.milliseconds(3_000, 12_000))
             }
             _ => (FaultKind::Stall, self.milliseconds(300, 2_800)),

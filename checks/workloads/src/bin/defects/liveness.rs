@@ -77,8 +77,8 @@ pub(crate) const DEFECTS: &[Defect] = &[
     Defect {
         name: "NoFall",
         rule: "no_harm",
-        file: "core/src/admission/estimate.rs",
-        text: "FALLEN.contains(&(throughput / self.demand))",
+        file: "core/src/admission/demand.rs",
+        text: "FALLEN.contains(&(self.written / self.demanded))",
         replacement: "!$ON && $0",
     },
     // The baseline includes the queue of a flood.

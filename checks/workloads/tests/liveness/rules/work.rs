@@ -36,10 +36,12 @@ pub(super) fn background_progress(observed: &Observed<'_>) -> Result<(), String>
 }
 
 /// A flood or an import keeps the database 80 % busy. A database with batches is idle during the round trip after each.
-/// That matters most for an import, which has to keep its batches short.
+/// That matters most for an import, which has to keep its batches short. Members that measure the latency of
+/// distant calls leave it idle for a few of them.
 pub(super) fn capacity_is_used(observed: &Observed<'_>) -> Result<(), String> {
     /// The time for which the database is measured, at the end of a fault or of the run.
     const SECONDS: u64 = 8;
+    const DISTANT: Duration = Duration::from_millis(200);
 
     let faults = observed.scenario.faults.iter();
     for fault in faults.filter(|fault| matches!(fault.kind, FaultKind::Flood(_) | FaultKind::Import { .. })) {
@@ -58,7 +60,9 @@ pub(super) fn capacity_is_used(observed: &Observed<'_>) -> Result<(), String> {
             FaultKind::Import { .. } => 50.0,
             _ => 70.0,
         };
-        if percent < required {
+        let round_trips = fault.traffic().map_or(0, |traffic| traffic.form.round_trips());
+        let is_distant = observed.scenario.speed.latency * round_trips >= DISTANT;
+        if percent < if is_distant { required - 10.0 } else { required } {
             return Err(format!("the database is {percent:.0} % busy from second {start} to {end}, while work waits"));
         }
     }

@@ -1,0 +1,100 @@
+//! Compares the throughput of slow commits with the *demand*, which is the throughput while they were fast.
+//!
+//! Commits that grow slower gradually, or whose latency varies, cause no [jump](super::estimate::Latency). But they
+//! fall behind the demand, whereas a flood exceeds it. A backend that has lost capacity falls behind too, so the result
+//! is only a suspicion.
+
+use core::mem::replace;
+use core::ops::Range;
+
+use super::window::TARGET_MICROS;
+use super::work::Micros;
+
+/// An interval has at least this many commits.
+const MIN_COMMITS: u64 = 8;
+
+/// The throughput has fallen if it is this fraction of the demand. A lower one comes with a jump, or else the backend
+/// has lost capacity.
+const FALLEN: Range<f32> = 0.33..1.0;
+
+/// The load has risen if the throughput is this multiple of the demand, apart from a burst. That has the demand of this
+/// time, and some rows more.
+const RISEN: f32 = 1.25;
+const BURST_PERIOD: f32 = 1_000_000.0;
+const BURST_ROWS: f32 = 32.0;
+
+/// The time constants of the demand, in microseconds.
+const RISING_DEMAND: f32 = 700_000.0;
+const FALLING_DEMAND: f32 = 5_000_000.0;
+
+/// The lowest mean latency of commits since they were last behind the demand.
+#[derive(Debug, Default)]
+pub(super) struct MeanLatency {
+    pub(super) lowest: Micros,
+    /// That of the last interval.
+    pub(super) last: Micros,
+    interval: Interval,
+    /// The rows per microsecond while commits were fast, so that permits did not limit them.
+    demand: f32,
+    /// The rows since the last fast interval, and how many that demand would have been.
+    written: f32,
+    demanded: f32,
+}
+
+/// It begins and ends with a commit, so that it has whole batches.
+#[derive(Debug, Default)]
+struct Interval {
+    began: Micros,
+    commits: u64,
+    rows: u64,
+    total_latency: Micros,
+}
+
+impl MeanLatency {
+    #[inline]
+    pub(super) fn record(&mut self, now: Micros, latency: Micros, rows: u16, baseline: Micros) {
+        self.interval.commits += 1;
+        self.interval.rows += u64::from(rows);
+        self.interval.total_latency += latency;
+        if now - self.interval.began >= TARGET_MICROS && self.interval.commits >= MIN_COMMITS {
+            self.end_interval(now, baseline);
+        }
+    }
+
+    /// A drain lowers the throughput on purpose, so its interval does not count.
+    pub(super) fn record_in_drain(&mut self, now: Micros, latency: Micros) {
+        self.lowest = self.lowest.min(latency);
+        self.interval = Interval { began: now, ..Interval::default() };
+    }
+
+    /// Whether the slow commits have written far more than the demand. To catch up with a backlog does not.
+    pub(super) fn has_load_risen(&self) -> bool {
+        self.written > RISEN * self.demanded + self.demand * BURST_PERIOD + BURST_ROWS
+    }
+
+    pub(super) const fn note_excess(&mut self) {
+        self.lowest = 0;
+        self.demand = 0.0;
+        self.demanded = 0.0;
+    }
+
+    #[cold]
+    fn end_interval(&mut self, now: Micros, baseline: Micros) {
+        let interval = replace(&mut self.interval, Interval { began: now, ..Interval::default() });
+        let length = (now - interval.began) as f32;
+        let throughput = interval.rows as f32 / length;
+        self.last = interval.total_latency / interval.commits;
+        self.written += interval.rows as f32;
+        self.demanded += self.demand * length;
+        let has_fallen = FALLEN.contains(&(self.written / self.demanded));
+        self.lowest = if has_fallen { self.last } else { self.lowest.min(self.last) };
+        if self.last < TARGET_MICROS / 2 + 2 * baseline {
+            let time_constant = if throughput > self.demand { RISING_DEMAND } else { FALLING_DEMAND };
+            self.demand = throughput + (self.demand - throughput) * libm::expf(-length / time_constant);
+            self.written = 0.0;
+            self.demanded = 0.0;
+        } else if self.has_load_risen() {
+            self.lowest = 0;
+        }
+    }
+}
