@@ -213,8 +213,7 @@ impl Node {
         statistics: Arc<Statistics>,
     ) -> Self {
         let metrics = config.metrics;
-        let pool = config.storage.as_ref().and_then(|storage| storage.connection_usage());
-        let connections = pool.map_or(0, |(_, limit)| limit);
+        let connections = config.storage.as_ref().map_or(0, store::Store::connections);
         Self {
             cpu: CpuLoad::new(config.request_timeout, Arc::clone(&statistics)),
             pids: PidCache::new(config.pid_cache.get()),

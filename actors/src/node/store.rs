@@ -110,6 +110,11 @@ impl Store {
         &self.shared.monitor
     }
 
+    /// The size of the backend's pool, or 0.
+    pub(crate) fn connections(&self) -> usize {
+        self.shared.backend.connection_usage().map_or(0, |(_, limit)| limit)
+    }
+
     pub(crate) fn report(&self) -> StorageReport {
         self.monitor().report(self.shared.backend.connection_usage())
     }

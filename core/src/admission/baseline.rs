@@ -20,9 +20,12 @@ use crate::time::Timestamp;
 
 const PERIOD: Micros = 4_000_000;
 
-/// The first commit that is alone on its member may still wait for those of other members. It suffices if it confirms
-/// the baseline.
+/// The first commit that is alone on its member may still wait for those of other members. Any commit that confirms the
+/// baseline ends the drain sooner.
 const COMMITS_PER_DRAIN: u8 = 2;
+
+/// A drain waits for its permits for this long, plus the baseline.
+const MAX_QUEUEING: Micros = 1_000_000;
 
 /// The recent latency falls by this fraction with each faster commit.
 const RECENT_DIVISOR: Micros = 16;
@@ -50,17 +53,16 @@ pub(super) struct Baseline {
 #[derive(Debug, Default)]
 struct Drain {
     began: Micros,
-    /// Work that is stuck must not prolong it beyond this.
+    /// Its end. Work that is stuck must not prolong it.
     until: Micros,
-    /// The permits that the draining queues hold.
+    /// The permits that the draining queues hold, except those that were granted before this time.
     permits: u32,
+    stuck_before: Micros,
     /// When they last got one.
     last_grant: Micros,
     /// The commits that have been alone.
     commits: u8,
-    /// The recent latency before it.
-    recent: Micros,
-    /// A commit in it has taken half of that.
+    /// A commit in it has taken half of the mean latency before it.
     has_shown_queue: bool,
 }
 
@@ -132,13 +134,18 @@ impl Baseline {
         self.recent >= 3 * self.highest()
     }
 
+    /// `rows` are those of calls. Background work has no demand, because it takes what is left.
     #[inline]
     pub(super) fn record(&mut self, now: Micros, latency: Micros, rows: u16) {
         self.latency.record(now, latency, now - latency >= self.calls_exceed_until);
         self.last_began = now - latency;
         if (self.drain.began..self.drain.until).contains(&self.last_began) {
             self.mean.record_in_drain(now, latency);
-            self.drain.has_shown_queue |= 2 * latency <= self.drain.recent;
+            self.drain.has_shown_queue |= 2 * latency <= self.mean.last;
+            if self.previous.is_some_and(|baseline| latency <= baseline * 5 / 4) {
+                self.drain.commits = COMMITS_PER_DRAIN;
+                self.drain.until = self.drain.until.min(now);
+            }
         } else {
             self.mean.record(now, latency, rows, self.of(Class::Call));
         }
@@ -181,45 +188,47 @@ impl Baseline {
     }
 
     fn begin_drain_for(&mut self, time: Micros, permits: u32) {
-        self.drain = Drain {
-            began: self.now,
-            until: self.now + time,
-            permits,
-            last_grant: self.now,
-            recent: self.recent,
-            ..Drain::default()
-        };
+        self.drain =
+            Drain { began: self.now, until: self.now + time, permits, last_grant: self.now, ..Drain::default() };
     }
 
     /// Whether the draining queues may have a permit, or `None` if the drain has ended.
     #[inline]
     pub(super) fn drain_has_room(&self, now: Micros) -> Option<bool> {
-        (now < self.drain.until && self.drain.commits < COMMITS_PER_DRAIN)
-            .then(|| self.drain.permits == 0 || self.is_drain_stuck())
+        (now < self.drain.until).then(|| self.drain.permits == 0 || self.is_drain_stuck())
     }
 
     #[inline]
-    pub(super) const fn add_to_drain(&mut self) {
-        self.drain.permits = if self.is_drain_stuck() { 1 } else { self.drain.permits + 1 };
+    pub(super) fn add_to_drain(&mut self) {
+        if self.is_drain_stuck() {
+            self.drain.permits = 0;
+            self.drain.stuck_before = self.now;
+        }
+        self.drain.permits += 1;
         self.drain.last_grant = self.now;
     }
 
     #[inline]
-    pub(super) const fn remove_from_drain(&mut self) {
-        self.drain.permits = self.drain.permits.saturating_sub(1);
+    pub(super) const fn remove_from_drain(&mut self, granted: Micros) {
+        if granted >= self.drain.stuck_before {
+            self.drain.permits -= 1;
+        }
     }
 
-    /// Whether its permits should have returned. They wait for a lock then, and not in the queue of the backend.
-    const fn is_drain_stuck(&self) -> bool {
-        self.now - self.drain.last_grant > self.recent
+    /// Whether its permits should have returned. They wait for a lock or for slow SQL then, and not in the queue of the
+    /// backend.
+    fn is_drain_stuck(&self) -> bool {
+        self.now - self.drain.last_grant > self.recent.min(MAX_QUEUEING + self.of(Class::Call))
     }
 
     /// Notes a commit of a draining queue, after its permit was removed.
     #[inline]
     pub(super) fn record_in_drain(&mut self, began: Micros) {
         if self.drain.permits == 0 && began > self.drain.began {
-            let confirms = self.previous.is_some_and(|it| self.now - began <= it * 5 / 4);
-            self.drain.commits = if confirms { COMMITS_PER_DRAIN } else { self.drain.commits.saturating_add(1) };
+            self.drain.commits = self.drain.commits.saturating_add(1);
+            if self.drain.commits >= COMMITS_PER_DRAIN {
+                self.drain.until = self.drain.until.min(self.now);
+            }
         }
     }
 }

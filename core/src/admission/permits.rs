@@ -169,7 +169,7 @@ impl Permits {
             WorkOutcome::Succeeded { rows } => {
                 let samples = if replace(&mut self.has_committed, true) { ROW_SAMPLES } else { 1.0 };
                 self.mean_rows += (f32::from(rows.max(1)) - self.mean_rows) / samples;
-                window.baseline.record(now, latency, rows);
+                window.baseline.record(now, latency, if self.class == Class::Background { 0 } else { rows });
                 if self.drains {
                     window.baseline.record_in_drain(grant.began);
                 }
@@ -197,7 +197,7 @@ impl Permits {
         self.in_flight -= 1;
         self.set_rows_in_flight(self.rows_in_flight - u32::from(counted.rows), window);
         if self.drains {
-            window.baseline.remove_from_drain();
+            window.baseline.remove_from_drain(counted.since);
         }
         while self.grants.pop_front_if(|grant| grant.is_none()).is_some() {
             self.first_grant += 1;

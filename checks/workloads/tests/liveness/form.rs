@@ -51,6 +51,7 @@ pub(crate) enum Flood {
     Atomic,
     Durable,
     Query,
+    TwoQueries,
     /// A change that queries a table first.
     Audit,
     /// An atomic call of two such changes.
@@ -62,7 +63,7 @@ impl Form {
     pub(crate) const fn rows(self) -> u32 {
         match self {
             Self::Read | Self::Hit(Lazy::MemoryChange | Lazy::Read | Lazy::Sender) => 0,
-            Self::Miss(Lazy::MemoryChange | Lazy::Read) | Self::Flood(Flood::Query) => 0,
+            Self::Miss(Lazy::MemoryChange | Lazy::Read) | Self::Flood(Flood::Query | Flood::TwoQueries) => 0,
             Self::Plain | Self::FirstRead | Self::WriteBehind => 1,
             Self::Hit(Lazy::StoredChange) | Self::Miss(Lazy::StoredChange) | Self::Flood(Flood::Audit) => 1,
             Self::Hit(Lazy::KeyedMemoryChange) | Self::Miss(Lazy::KeyedMemoryChange) => 4,
@@ -91,7 +92,7 @@ impl Form {
         match self {
             Self::Miss(Lazy::Sender) => 0,
             Self::Miss(_) | Self::Flood(Flood::Query | Flood::Audit) => 1,
-            Self::Flood(Flood::AtomicAudit) => 2,
+            Self::Flood(Flood::TwoQueries | Flood::AtomicAudit) => 2,
             _ => 0,
         }
     }
@@ -169,7 +170,7 @@ impl Form {
                 context.atomically((crowd.push(), other.push())).once(key).deadline(timeout).await.map(drop)
             }
             Self::Flood(Flood::Durable) => crowd.forward().once(key).deadline(timeout).await,
-            Self::Flood(Flood::Query) => crowd.report().deadline(timeout).await,
+            Self::Flood(Flood::Query | Flood::TwoQueries) => crowd.report(self.queries()).deadline(timeout).await,
             Self::Flood(Flood::Audit) => crowd.audit().deadline(timeout).await,
             Self::Flood(Flood::AtomicAudit) => {
                 let other = CrowdClient::new(context, partner);

@@ -31,8 +31,9 @@ const HEALTHY: [Form; 16] = [
     Form::Hit(Lazy::Sender),
 ];
 
-const FLOODS_OF_QUERIES: [Form; 4] = [
+const FLOODS_OF_QUERIES: [Form; 5] = [
     Form::Flood(Flood::Query),
+    Form::Flood(Flood::TwoQueries),
     Form::Flood(Flood::Audit),
     Form::Flood(Flood::AtomicAudit),
     Form::Miss(Lazy::MemoryChange),
@@ -183,9 +184,12 @@ impl Generator {
                 (FaultKind::LowCapacity(self.random.random_range(4..10)), self.milliseconds(3_000, 8_000))
             }
             (choice, _) if choice % 3 != 0 && self.floods().next().is_none() => {
-                let ramp = if self.random.random() { self.milliseconds(1_000, 10_000) } else { Duration::ZERO };
-                let delay = Delay { mean: self.milliseconds(200, 1_200), ramp, jitter: self.pick(&[0.0, 0.0, 0.5]) };
-                (FaultKind::SlowCommits(delay), ramp + self.milliseconds(3_000, 12_000))
+                let mut delay = Delay::constant(self.milliseconds(200, 1_200));
+                if !has_overload {
+                    delay.ramp = if self.random.random() { self.milliseconds(1_000, 10_000) } else { Duration::ZERO };
+                    delay.jitter = self.pick(&[0.0, 0.0, 0.5]);
+                }
+                (FaultKind::SlowCommits(delay), delay.ramp + self.milliseconds(3_000, 12_000))
             }
             _ => (FaultKind::Stall, self.milliseconds(300, 2_800)),
         }
@@ -196,7 +200,10 @@ impl Generator {
         let time = self.milliseconds(300, 1_500);
         let capacity = (QUERY_CONNECTIONS * self.scenario.members) as f64 / time.as_secs_f64();
         let traffic = if self.random.random() {
-            Traffic { per_second: capacity / 4.0, ..self.misses() }
+            let misses = self.misses();
+            // They succeed, so their rows add to those of the healthy calls.
+            let most = f64::from(self.scenario.speed.rows_per_second) / 20.0 / f64::from(misses.form.rows());
+            Traffic { per_second: most.min(capacity / 4.0), ..misses }
         } else {
             let form = self.pick(&FLOODS_OF_QUERIES);
             Traffic::new(form, Arrivals::Random, 3.0 * capacity / f64::from(form.queries()))

@@ -185,8 +185,11 @@ impl Crowd {
         turn.send(turn.me().push());
     }
 
-    pub(crate) async fn report(&self, view: &View<Self>) -> Result<(), CallError> {
-        view.query(Sql::new(QUERY)).await.map(drop)
+    pub(crate) async fn report(&self, view: &View<Self>, queries: u32) -> Result<(), CallError> {
+        for _ in 0..queries {
+            view.query(Sql::new(QUERY)).await?;
+        }
+        Ok(())
     }
 
     /// Other calls fill the queue between its start and its query.
