@@ -17,6 +17,7 @@ use gristmill_messages::{ActivationId, ClusterIdentity};
 use gristmill_storage::{Sql, StorageError};
 use tokio::time::{Instant, sleep};
 
+#[cfg(feature = "serde")]
 pub(super) use self::admission::rows_of;
 use self::footprint::Footprint;
 use crate::call::outcome::Outcome;

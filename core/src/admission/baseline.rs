@@ -58,8 +58,8 @@ struct Drain {
     /// The permits that the draining queues hold, except those that were granted before this time.
     permits: u32,
     stuck_before: Micros,
-    /// When they last got one.
-    last_grant: Micros,
+    /// Since when it has waited for them.
+    waits_since: Micros,
     /// The commits that have been alone.
     commits: u8,
     /// A commit in it has taken half of the mean latency before it.
@@ -189,7 +189,7 @@ impl Baseline {
 
     fn begin_drain_for(&mut self, time: Micros, permits: u32) {
         self.drain =
-            Drain { began: self.now, until: self.now + time, permits, last_grant: self.now, ..Drain::default() };
+            Drain { began: self.now, until: self.now + time, permits, waits_since: self.now, ..Drain::default() };
     }
 
     /// Whether the draining queues may have a permit, or `None` if the drain has ended.
@@ -204,8 +204,10 @@ impl Baseline {
             self.drain.permits = 0;
             self.drain.stuck_before = self.now;
         }
+        if self.drain.permits == 0 {
+            self.drain.waits_since = self.now;
+        }
         self.drain.permits += 1;
-        self.drain.last_grant = self.now;
     }
 
     #[inline]
@@ -218,7 +220,7 @@ impl Baseline {
     /// Whether its permits should have returned. They wait for a lock or for slow SQL then, and not in the queue of the
     /// backend.
     fn is_drain_stuck(&self) -> bool {
-        self.now - self.drain.last_grant > self.recent.min(MAX_QUEUEING + self.of(Class::Call))
+        self.now - self.drain.waits_since > self.recent.min(MAX_QUEUEING + self.of(Class::Call))
     }
 
     /// Notes a commit of a draining queue, after its permit was removed.

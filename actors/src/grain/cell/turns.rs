@@ -259,7 +259,11 @@ impl Cell {
         if let Some(driver) = driver {
             let Origin { deadline, metadata, .. } = &message.origin;
             let is_one_way = deadline.is_none() && source == Source::Direct && !metadata.is_implicit();
-            running.awaits_first_query = metadata.atomic_part().is_none() || !driver.participant().runs_later_part();
+            running.awaits_first_query = true;
+            #[cfg(feature = "serde")]
+            if metadata.atomic_part().is_some() {
+                running.awaits_first_query = !driver.participant().runs_later_part();
+            }
             running.fails_in_outage = driver.pipeline.serves_from_memory() && !(is_one_way && driver.is_memory_grain());
         }
         running.origin.clone_from(&message.origin);
