@@ -54,7 +54,7 @@ use self::queue::Queue;
 pub use self::queue::{PROBE_INTERVAL, QueueReport};
 use self::waiters::{NEW_WORK, Waiter};
 pub use self::window::TARGET;
-use self::window::{TARGET_MICROS, Window};
+use self::window::Window;
 pub use self::work::{Class, Deadline, Grant, MethodId, WaiterId, Work, WorkOutcome};
 use self::work::{Micros, QueueId, micros};
 use crate::time::Timestamp;
@@ -323,7 +323,7 @@ impl<T> Admission<T> {
         if self.queues.values().any(|queue| queue.needs_drain(now, &self.window)) {
             let permits = self.queues.values_mut().map(|queue| queue.join_drain(now, &self.window)).sum();
             self.window.baseline.begin_drain(permits);
-        } else if self.window.baseline.is_doubtful(TARGET_MICROS / 2) {
+        } else if self.window.baseline.is_doubtful() {
             let all = self.queues.values_mut().map(|queue| &mut queue.permits);
             let permits = all.map(|permits| permits.set_drains(permits.has_committed)).sum();
             self.window.baseline.begin_short_drain(permits);

@@ -15,6 +15,7 @@ use core::time::Duration;
 
 use super::demand::MeanLatency;
 use super::estimate::Latency;
+use super::window::TARGET_MICROS;
 use super::work::{Class, Micros, micros};
 use crate::time::Timestamp;
 
@@ -34,6 +35,8 @@ const RECENT_DIVISOR: Micros = 16;
 pub(super) struct Baseline {
     latency: Latency,
     mean: MeanLatency,
+    /// A new suspicion needs a round trip to open the window. A round that began before this says nothing about it.
+    pub(super) opens_until: Micros,
     /// About the highest latency among the last commits.
     recent: Micros,
     /// When the last of them began.
@@ -137,6 +140,7 @@ impl Baseline {
     /// `rows` are those of calls. Background work has no demand, because it takes what is left.
     #[inline]
     pub(super) fn record(&mut self, now: Micros, latency: Micros, rows: u16) {
+        let suspected = self.suspected();
         self.latency.record(now, latency, now - latency >= self.calls_exceed_until);
         self.last_began = now - latency;
         if (self.drain.began..self.drain.until).contains(&self.last_began) {
@@ -151,6 +155,9 @@ impl Baseline {
         }
         if self.mean.has_load_risen() {
             self.latency.lowest = 0;
+        }
+        if self.suspected() > (2 * suspected).max(TARGET_MICROS / 2) {
+            self.opens_until = now + latency.min(TARGET_MICROS);
         }
         self.recent = latency.max(self.recent - self.recent / RECENT_DIVISOR);
         self.current = Some(self.current.map_or(latency, |lowest| lowest.min(latency)));
@@ -176,10 +183,10 @@ impl Baseline {
         self.begin_drain_for((3 * self.recent).min(PERIOD * 3 / 4), permits);
     }
 
-    /// Whether it exceeds `high`, and commits wait in a queue as well.
-    pub(super) fn is_doubtful(&self, high: Micros) -> bool {
+    /// Whether it raises the target of calls, and commits wait in a queue as well.
+    pub(super) fn is_doubtful(&self) -> bool {
         let baseline = self.highest();
-        baseline > high && self.mean.last >= baseline * 3 / 2
+        baseline > TARGET_MICROS / 2 && self.mean.last >= baseline * 3 / 2
     }
 
     /// Tests a doubtful baseline. If it consists of queueing, a commit after this pause halves it.
@@ -213,7 +220,7 @@ impl Baseline {
     #[inline]
     pub(super) const fn remove_from_drain(&mut self, granted: Micros) {
         if granted >= self.drain.stuck_before {
-            self.drain.permits -= 1;
+            self.drain.permits = self.drain.permits.saturating_sub(1);
         }
     }
 

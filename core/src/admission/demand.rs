@@ -5,7 +5,6 @@
 //! is only a suspicion.
 
 use core::mem::replace;
-use core::ops::Range;
 
 use super::window::TARGET_MICROS;
 use super::work::Micros;
@@ -13,9 +12,8 @@ use super::work::Micros;
 /// An interval has at least this many commits.
 const MIN_COMMITS: u64 = 8;
 
-/// The throughput has fallen if it is this fraction of the demand. A lower one comes with a jump, or else the backend
-/// has lost capacity.
-const FALLEN: Range<f32> = 0.33..1.0;
+/// A throughput below this fraction of the lower demand comes with a jump, or else the backend has lost capacity.
+const COLLAPSED: f32 = 0.33;
 
 /// The load has risen if the throughput is this multiple of the demand, apart from a burst. That has the demand of this
 /// time, and some rows more.
@@ -24,8 +22,8 @@ const BURST_PERIOD: f32 = 1_000_000.0;
 const BURST_ROWS: f32 = 32.0;
 
 /// The time constants of the demand, in microseconds.
-const RISING_DEMAND: f32 = 700_000.0;
-const FALLING_DEMAND: f32 = 5_000_000.0;
+const SHORT_AVERAGE: f32 = 700_000.0;
+const LONG_AVERAGE: f32 = 5_000_000.0;
 
 /// The lowest mean latency of commits since they were last behind the demand.
 #[derive(Debug, Default)]
@@ -34,11 +32,12 @@ pub(super) struct MeanLatency {
     /// That of the last interval.
     pub(super) last: Micros,
     interval: Interval,
-    /// The rows per microsecond while commits were fast, so that permits did not limit them.
-    demand: f32,
-    /// The rows since the last fast interval, and how many that demand would have been.
+    /// Two estimates in rows per microsecond. The higher one follows a load that has just begun, but also each burst.
+    higher_demand: f32,
+    lower_demand: f32,
+    /// The time since the last fast interval, and the rows that were written in it.
+    slow_time: f32,
     written: f32,
-    demanded: f32,
 }
 
 /// It begins and ends with a commit, so that it has whole batches.
@@ -69,13 +68,13 @@ impl MeanLatency {
 
     /// Whether the slow commits have written far more than the demand. To catch up with a backlog does not.
     pub(super) fn has_load_risen(&self) -> bool {
-        self.written > RISEN * self.demanded + self.demand * BURST_PERIOD + BURST_ROWS
+        self.written > self.higher_demand * (RISEN * self.slow_time + BURST_PERIOD) + BURST_ROWS
     }
 
     pub(super) const fn note_excess(&mut self) {
         self.lowest = 0;
-        self.demand = 0.0;
-        self.demanded = 0.0;
+        self.higher_demand = 0.0;
+        self.lower_demand = 0.0;
     }
 
     #[cold]
@@ -85,14 +84,16 @@ impl MeanLatency {
         let throughput = interval.rows as f32 / length;
         self.last = interval.total_latency / interval.commits;
         self.written += interval.rows as f32;
-        self.demanded += self.demand * length;
-        let has_fallen = FALLEN.contains(&(self.written / self.demanded));
+        self.slow_time += length;
+        let has_fallen = (COLLAPSED * self.lower_demand..self.higher_demand).contains(&(self.written / self.slow_time));
         self.lowest = if has_fallen { self.last } else { self.lowest.min(self.last) };
         if self.last < TARGET_MICROS / 2 + 2 * baseline {
-            let time_constant = if throughput > self.demand { RISING_DEMAND } else { FALLING_DEMAND };
-            self.demand = throughput + (self.demand - throughput) * libm::expf(-length / time_constant);
+            let average = |old: f32, period: f32| throughput + (old - throughput) * libm::expf(-length / period);
+            self.higher_demand =
+                average(self.higher_demand, SHORT_AVERAGE).max(average(self.higher_demand, LONG_AVERAGE));
+            self.lower_demand = average(self.lower_demand, LONG_AVERAGE);
+            self.slow_time = 0.0;
             self.written = 0.0;
-            self.demanded = 0.0;
         } else if self.has_load_risen() {
             self.lowest = 0;
         }

@@ -347,7 +347,8 @@ impl<T> Queue<T> {
             return;
         }
         let long_target = target.max(TARGET_MICROS);
-        if length <= MAX_ROUND_TARGETS * long_target && self.round.was_limited(now) {
+        let is_outdated = !self.is_read && now - length < window.baseline.opens_until;
+        if length <= MAX_ROUND_TARGETS * long_target && !is_outdated && self.round.was_limited(now) {
             let is_burst = self.class != Class::Background && self.round.has_caught_up(self.waiting());
             if self.delays_commits() && !is_burst {
                 window.baseline.note_excess(self.class);

@@ -51,6 +51,9 @@ const ROWS_IN_FLIGHT_WITH_IMPORT: u32 = 40;
 /// The part of a timeout that a round trip needs beside a flood of calls.
 const FLOOD_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A brief fault begins this much later beside a flood.
+const FLOOD_ONSET: Duration = Duration::from_secs(4);
+
 struct Generator {
     random: Xoshiro256PlusPlus,
     scenario: Scenario,
@@ -129,7 +132,11 @@ impl Generator {
         let round_trip = speed.latency + speed.row_time() * rows * members as u32;
         let bursts = if form.round_trips() == 0 { Duration::ZERO } else { self.scenario.time_of_bursts() };
         let behind_flood = if self.floods().next().is_some() { FLOOD_TIMEOUT } else { Duration::ZERO };
-        (4 * round_trip + behind_flood) * form.round_trips() + 4 * bursts
+        let varying = self.scenario.faults.iter().find_map(|fault| match fault.kind {
+            FaultKind::SlowCommits(delay) if delay.jitter > 0.0 => Some(2 * delay.longest()),
+            _ => None,
+        });
+        (4 * round_trip + behind_flood + varying.unwrap_or_default()) * form.round_trips() + 4 * bursts
     }
 
     fn floods(&self) -> impl Iterator<Item = Traffic> {
@@ -147,7 +154,8 @@ impl Generator {
         }
         if shape != 1 {
             let (kind, length) = self.brief_fault();
-            let start = self.milliseconds(3_000, 7_000);
+            let after_onset = if self.floods().next().is_some() { FLOOD_ONSET } else { Duration::ZERO };
+            let start = after_onset + self.milliseconds(3_000, 7_000);
             self.scenario.faults.push(Fault { kind, period: start..start + length });
         }
     }

@@ -78,8 +78,8 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "NoFall",
         rule: "no_harm",
         file: "core/src/admission/demand.rs",
-        text: "FALLEN.contains(&(self.written / self.demanded))",
-        replacement: "!$ON && $0",
+        text: "if has_fallen",
+        replacement: "$0 && !$ON",
     },
     // The baseline includes the queue of a flood.
     Defect {
