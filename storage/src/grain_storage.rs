@@ -205,8 +205,7 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
     /// that runs commits concurrently must wait for those that have started to change one of these records. Index
     /// builds rely on this.
     fn load_many<'a>(&'a self, kind: &'a str, names: &'a [String]) -> StorageFuture<'a, Vec<Option<Record>>> {
-        let load = move |name| async move { self.load(&ClusterIdentity::new(kind, name)).await };
-        Box::pin(try_join_all(names.iter().map(load)))
+        load_each(names, &|name| Box::pin(async move { self.load(&ClusterIdentity::new(kind, name)).await }))
     }
 
     /// Returns whether [`commit`](Self::commit) runs the statements in [`Commit::sql`]. If not, that list is always
@@ -326,4 +325,13 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
     fn connection_usage(&self) -> Option<(usize, usize)> {
         None
     }
+}
+
+/// It is not generic, because a user's crate compiles the default methods of its backend.
+#[inline(never)]
+fn load_each<'a>(
+    names: &'a [String],
+    load: &dyn Fn(&'a String) -> StorageFuture<'a, Option<Record>>,
+) -> StorageFuture<'a, Vec<Option<Record>>> {
+    Box::pin(try_join_all(names.iter().map(load)))
 }

@@ -15,8 +15,7 @@ use core::time::Duration;
 
 use super::demand::MeanLatency;
 use super::estimate::Latency;
-use super::window::TARGET_MICROS;
-use super::work::{Class, Micros, micros};
+use super::work::{Class, Micros, TARGET_MICROS, micros};
 use crate::time::Timestamp;
 
 const PERIOD: Micros = 4_000_000;
@@ -152,6 +151,9 @@ impl Baseline {
             }
         } else {
             self.mean.record(now, latency, rows, self.of(Class::Call));
+        }
+        if self.exceeds_capacity(Class::Call) {
+            self.mean.note_excess();
         }
         if self.mean.has_load_risen() {
             self.latency.lowest = 0;

@@ -6,8 +6,7 @@
 
 use core::mem::replace;
 
-use super::window::TARGET_MICROS;
-use super::work::Micros;
+use super::work::{Micros, TARGET_MICROS};
 
 /// An interval has at least this many commits.
 const MIN_COMMITS: u64 = 8;
@@ -71,6 +70,7 @@ impl MeanLatency {
         self.written > self.higher_demand * (RISEN * self.slow_time + BURST_PERIOD) + BURST_ROWS
     }
 
+    /// The throughput of a flood is no demand that a window should cover.
     pub(super) const fn note_excess(&mut self) {
         self.lowest = 0;
         self.higher_demand = 0.0;

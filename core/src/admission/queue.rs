@@ -17,8 +17,8 @@ use core::time::Duration;
 use super::permits::Permits;
 use super::round::{Overload, Round};
 use super::waiters::{Next, Waiter, Waiters};
-use super::window::{TARGET_MICROS, Window, target_of, timeout_of};
-use super::work::{Class, Deadline, Grant, MethodId, Micros, QueueId, Work, WorkOutcome};
+use super::window::{Window, target_of, timeout_of};
+use super::work::{Class, Deadline, Grant, MethodId, Micros, QueueId, TARGET_MICROS, Work, WorkOutcome};
 
 /// A queue that has waited for this long gets a permit even if the window is full.
 pub const PROBE_INTERVAL: Duration = Duration::from_micros(PROBE_MICROS);

@@ -305,7 +305,7 @@ fn queue_that_a_stall_has_left_is_no_baseline() {
             in_flight.push_back((free_at, grant));
         }
     }
-    assert_eq!(controller.window.allowed_latency(Class::Call, window::LONG_TIMEOUT), window::TARGET_MICROS);
+    assert_eq!(controller.window.allowed_latency(Class::Call, window::LONG_TIMEOUT), work::TARGET_MICROS);
 }
 
 #[test]

@@ -4,12 +4,11 @@ use core::time::Duration;
 
 use super::baseline::Baseline;
 use super::estimate::Throughput;
-use super::work::{Class, Deadline, Micros};
+use super::work::{Class, Deadline, Micros, TARGET_MICROS};
 
 /// The latency at which the window stops growing, unless twice the baseline is more. It is a tenth of the default
 /// timeout of a call.
 pub const TARGET: Duration = Duration::from_micros(TARGET_MICROS);
-pub(super) const TARGET_MICROS: Micros = 500_000;
 
 /// The same for background work.
 const BACKGROUND_TARGET: Micros = 50_000;

@@ -5,6 +5,9 @@ use crate::time::Timestamp;
 /// A duration, or a time since the origin, in microseconds. Each commit does arithmetic on several of them.
 pub(super) type Micros = u64;
 
+/// See [`TARGET`](super::TARGET).
+pub(super) const TARGET_MICROS: Micros = 500_000;
+
 /// Work that needs the storage backend.
 #[derive(Debug, Clone, Copy)]
 pub struct Work<'a> {
