@@ -116,8 +116,6 @@ pub struct Report {
 struct Period {
     first: Micros,
     last: Micros,
-    /// Commits that are merely slow also delay work, and shed the calls whose timeouts they exceed.
-    is_certain: bool,
 }
 
 impl<T> Default for Admission<T> {
@@ -337,11 +335,12 @@ impl<T> Admission<T> {
     }
 
     fn note_overload(&mut self, now: Micros, id: QueueId) {
+        if self.window.baseline.may_be_slow() && self.queues.get(&id).is_some_and(|queue| queue.permits.has_committed) {
+            return;
+        }
         let continues = |overload: &Period| now - overload.last < MAX_OVERLOAD_GAP || overload.is_reported(now);
-        let overload = self.overload.filter(continues).unwrap_or(Period { first: now, last: now, is_certain: false });
-        let commits = self.queues.get(&id).is_some_and(|queue| queue.permits.has_committed);
-        let is_certain = overload.is_certain || !commits || self.window.baseline.has_shown_queue();
-        self.overload = Some(Period { last: now, is_certain, ..overload });
+        let first = self.overload.filter(continues).map_or(now, |overload| overload.first);
+        self.overload = Some(Period { first, last: now });
     }
 
     fn forget_if_served(&mut self, id: QueueId) {
@@ -400,6 +399,6 @@ impl<T> Admission<T> {
 
 impl Period {
     const fn is_reported(self, now: Micros) -> bool {
-        self.is_certain && self.last - self.first >= MIN_OVERLOAD && now - self.last < OVERLOAD_RETENTION
+        self.last - self.first >= MIN_OVERLOAD && now - self.last < OVERLOAD_RETENTION
     }
 }

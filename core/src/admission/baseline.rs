@@ -49,6 +49,8 @@ pub(super) struct Baseline {
     /// Until these times, calls and background work exceed the capacity.
     calls_exceed_until: Micros,
     background_exceeds_until: Micros,
+    /// Calls have come to exceed the capacity although their load has not risen, and no drain has shown a queue since.
+    may_be_slow: bool,
     drain: Drain,
 }
 
@@ -64,8 +66,6 @@ struct Drain {
     waits_since: Micros,
     /// The commits that have been alone.
     commits: u8,
-    /// A commit in it has taken half of the mean latency before it.
-    has_shown_queue: bool,
 }
 
 impl Baseline {
@@ -115,6 +115,7 @@ impl Baseline {
         let until = self.now + PERIOD * 5 / 4;
         self.background_exceeds_until = until;
         if !matches!(class, Class::Background) {
+            self.may_be_slow |= self.mean.is_within_demand;
             self.calls_exceed_until = until;
             self.latency.lowest = 0;
             self.mean.note_excess();
@@ -126,9 +127,9 @@ impl Baseline {
         since < self.last_began && self.now - since > min_age.max(2 * self.recent)
     }
 
-    /// Whether a recent drain has lowered the latency. That of a slow backend would have stayed.
-    pub(super) const fn has_shown_queue(&self) -> bool {
-        self.drain.has_shown_queue && self.now - self.drain.began < PERIOD
+    /// Whether calls may wait only because commits take longer than their timeouts allow.
+    pub(super) const fn may_be_slow(&self) -> bool {
+        self.may_be_slow && self.exceeds_capacity(Class::Call)
     }
 
     /// Whether recent commits take three times the baseline. A target that follows the baseline causes less.
@@ -140,11 +141,13 @@ impl Baseline {
     #[inline]
     pub(super) fn record(&mut self, now: Micros, latency: Micros, rows: u16) {
         let suspected = self.suspected();
-        self.latency.record(now, latency, now - latency >= self.calls_exceed_until);
+        // A long drain can interrupt the rounds of a flood for a whole period.
+        let is_past_excess = self.calls_exceed_until == 0 || now - latency >= self.calls_exceed_until + PERIOD;
+        self.latency.record(now, latency, is_past_excess);
         self.last_began = now - latency;
         if (self.drain.began..self.drain.until).contains(&self.last_began) {
             self.mean.record_in_drain(now, latency);
-            self.drain.has_shown_queue |= 2 * latency <= self.mean.last;
+            self.may_be_slow &= 2 * latency > self.mean.last;
             if self.previous.is_some_and(|baseline| latency <= baseline * 5 / 4) {
                 self.drain.commits = COMMITS_PER_DRAIN;
                 self.drain.until = self.drain.until.min(now);
@@ -152,7 +155,7 @@ impl Baseline {
         } else {
             self.mean.record(now, latency, rows, self.of(Class::Call));
         }
-        if self.exceeds_capacity(Class::Call) {
+        if !is_past_excess {
             self.mean.note_excess();
         }
         if self.mean.has_load_risen() {

@@ -30,6 +30,8 @@ pub(super) struct MeanLatency {
     pub(super) lowest: Micros,
     /// That of the last interval.
     pub(super) last: Micros,
+    /// The throughput was not clearly above the demand then.
+    pub(super) is_within_demand: bool,
     interval: Interval,
     /// Two estimates in rows per microsecond. The higher one follows a load that has just begun, but also each burst.
     higher_demand: f32,
@@ -85,6 +87,7 @@ impl MeanLatency {
         self.last = interval.total_latency / interval.commits;
         self.written += interval.rows as f32;
         self.slow_time += length;
+        self.is_within_demand = self.written < RISEN * self.higher_demand * self.slow_time;
         let has_fallen = (COLLAPSED * self.lower_demand..self.higher_demand).contains(&(self.written / self.slow_time));
         self.lowest = if has_fallen { self.last } else { self.lowest.min(self.last) };
         if self.last < TARGET_MICROS / 2 + 2 * baseline {
