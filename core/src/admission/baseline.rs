@@ -8,8 +8,8 @@
 //! Healthy work cannot wait for two periods. So a higher baseline is *suspected* at once if the latency
 //! [jumps](Latency), or if the [throughput falls](MeanLatency). That opens the window. A stall, a large batch or a loss
 //! of capacity can look the same. The suspicion therefore ends if calls exceed the capacity anyway. It also ends if the
-//! load has risen, or this member would take the whole backend from the others. If nothing waits, a high estimate is
-//! tested by a short drain, which healthy calls can afford.
+//! load has risen, because this member could then take the whole backend from the others. If nothing waits, a high
+//! estimate is tested by a short drain, which healthy calls can afford.
 
 use core::time::Duration;
 
@@ -62,7 +62,7 @@ struct Drain {
     /// The permits that the draining queues hold, except those that were granted before this time.
     permits: u32,
     stuck_before: Micros,
-    /// Since when it has waited for them.
+    /// When the drain began to wait for those permits.
     waits_since: Micros,
     /// The commits that have been alone.
     commits: u8,
@@ -92,7 +92,7 @@ impl Baseline {
         }
     }
 
-    /// It has a margin for the mean, which lags behind a latency that is still growing.
+    /// The suspected baseline. The mean gets a margin, because it lags behind a latency that is still growing.
     #[inline]
     pub(super) fn suspected(&self) -> Micros {
         self.latency.lowest.max(self.mean.lowest * 3 / 2)

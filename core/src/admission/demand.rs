@@ -14,9 +14,10 @@ const MIN_COMMITS: u64 = 8;
 /// A throughput below this fraction of the lower demand comes with a jump, or else the backend has lost capacity.
 const COLLAPSED: f32 = 0.33;
 
-/// The load has risen if the throughput is this multiple of the demand, apart from a burst. That has the demand of this
-/// time, and some rows more.
+/// The load has risen if the throughput exceeds the demand by this factor.
 const RISEN: f32 = 1.25;
+
+/// A burst is no rise of the load if it has at most the demand of this many microseconds, plus this many rows.
 const BURST_PERIOD: f32 = 1_000_000.0;
 const BURST_ROWS: f32 = 32.0;
 
@@ -28,9 +29,9 @@ const LONG_AVERAGE: f32 = 5_000_000.0;
 #[derive(Debug, Default)]
 pub(super) struct MeanLatency {
     pub(super) lowest: Micros,
-    /// That of the last interval.
+    /// The mean latency of the last interval.
     pub(super) last: Micros,
-    /// The throughput was not clearly above the demand then.
+    /// At the end of that interval, the throughput was less than [`RISEN`] times the demand.
     pub(super) is_within_demand: bool,
     interval: Interval,
     /// Two estimates in rows per microsecond. The higher one follows a load that has just begun, but also each burst.
@@ -41,7 +42,7 @@ pub(super) struct MeanLatency {
     written: f32,
 }
 
-/// It begins and ends with a commit, so that it has whole batches.
+/// A sample of commits. It begins and ends with one, so that it has whole batches.
 #[derive(Debug, Default)]
 struct Interval {
     began: Micros,
@@ -67,12 +68,12 @@ impl MeanLatency {
         self.interval = Interval { began: now, ..Interval::default() };
     }
 
-    /// Whether the slow commits have written far more than the demand. To catch up with a backlog does not.
+    /// Whether the slow commits have written far more than the demand. Working off a backlog does not count.
     pub(super) fn has_load_risen(&self) -> bool {
         self.written > self.higher_demand * (RISEN * self.slow_time + BURST_PERIOD) + BURST_ROWS
     }
 
-    /// The throughput of a flood is no demand that a window should cover.
+    /// Forgets the demand, so that the throughput of a flood cannot open the window.
     pub(super) const fn note_excess(&mut self) {
         self.lowest = 0;
         self.higher_demand = 0.0;
