@@ -193,7 +193,7 @@ impl<T> Admission<T> {
         let now = self.advance(now);
         let sheds = self.update_for(now, work, |queue, window| queue.sheds(now, work, behind, window));
         if sheds {
-            self.note_overload(now, work.queue());
+            self.note_overload(now);
         }
         sheds
     }
@@ -279,7 +279,7 @@ impl<T> Admission<T> {
         if now - waiter.since >= LONG_WAIT
             && self.queues.get(&id).is_some_and(|queue| queue.lacks_capacity(now, &self.window))
         {
-            self.note_overload(now, id);
+            self.note_overload(now);
         }
         Some((waiter.notify, grant))
     }
@@ -334,10 +334,7 @@ impl<T> Admission<T> {
         backlogged.iter().filter_map(rank).min().map(|(_, id)| id)
     }
 
-    fn note_overload(&mut self, now: Micros, id: QueueId) {
-        if self.window.baseline.may_be_slow() && self.queues.get(&id).is_some_and(|queue| queue.permits.has_committed) {
-            return;
-        }
+    fn note_overload(&mut self, now: Micros) {
         let continues = |overload: &Period| now - overload.last < MAX_OVERLOAD_GAP || overload.is_reported(now);
         let first = self.overload.filter(continues).map_or(now, |overload| overload.first);
         self.overload = Some(Period { first, last: now });

@@ -20,9 +20,9 @@ use crate::time::Timestamp;
 
 const PERIOD: Micros = 4_000_000;
 
-/// The first commit that is alone on its member may still wait for those of other members. Any commit that confirms the
-/// baseline ends the drain sooner.
-const COMMITS_PER_DRAIN: u8 = 2;
+/// A drain continues for this long after its permits have returned, because those of other members may not have yet. A
+/// commit that confirms the baseline ends it sooner. A member that waited longer would lose its share to the others.
+const DRAIN_MARGIN: Micros = 250_000;
 
 /// A drain waits for its permits for this long, plus the baseline.
 const MAX_QUEUEING: Micros = 1_000_000;
@@ -49,8 +49,6 @@ pub(super) struct Baseline {
     /// Until these times, calls and background work exceed the capacity.
     calls_exceed_until: Micros,
     background_exceeds_until: Micros,
-    /// Calls have come to exceed the capacity although their load has not risen, and no drain has shown a queue since.
-    may_be_slow: bool,
     drain: Drain,
 }
 
@@ -62,10 +60,8 @@ struct Drain {
     /// The permits that the draining queues hold, except those that were granted before this time.
     permits: u32,
     stuck_before: Micros,
-    /// When the drain began to wait for those permits.
-    waits_since: Micros,
-    /// The commits that have been alone.
-    commits: u8,
+    /// The permits have returned or are stuck, and a commit has begun alone.
+    has_emptied: bool,
 }
 
 impl Baseline {
@@ -115,7 +111,6 @@ impl Baseline {
         let until = self.now + PERIOD * 5 / 4;
         self.background_exceeds_until = until;
         if !matches!(class, Class::Background) {
-            self.may_be_slow |= self.mean.is_within_demand;
             self.calls_exceed_until = until;
             self.latency.lowest = 0;
             self.mean.note_excess();
@@ -125,11 +120,6 @@ impl Baseline {
     /// Whether work that began at this time takes far longer than a later commit has.
     pub(super) fn has_overtaken(&self, since: Micros, min_age: Micros) -> bool {
         since < self.last_began && self.now - since > min_age.max(2 * self.recent)
-    }
-
-    /// Whether calls may wait only because commits take longer than their timeouts allow.
-    pub(super) const fn may_be_slow(&self) -> bool {
-        self.may_be_slow && self.exceeds_capacity(Class::Call)
     }
 
     /// Whether recent commits take three times the baseline. A target that follows the baseline causes less.
@@ -147,9 +137,8 @@ impl Baseline {
         self.last_began = now - latency;
         if (self.drain.began..self.drain.until).contains(&self.last_began) {
             self.mean.record_in_drain(now, latency);
-            self.may_be_slow &= 2 * latency > self.mean.last;
             if self.previous.is_some_and(|baseline| latency <= baseline * 5 / 4) {
-                self.drain.commits = COMMITS_PER_DRAIN;
+                self.drain.has_emptied = true;
                 self.drain.until = self.drain.until.min(now);
             }
         } else {
@@ -178,7 +167,7 @@ impl Baseline {
     pub(super) fn begin_period(&mut self, has_backlog: bool) {
         self.end_of_period += (self.now - self.end_of_period + 1).next_multiple_of(PERIOD);
         // With a backlog and without a drain, all commits may have waited.
-        let is_reliable = !has_backlog || self.drain.commits > 0 && self.now - self.drain.began < PERIOD * 3 / 2;
+        let is_reliable = !has_backlog || self.drain.has_emptied && self.now - self.drain.began < PERIOD * 3 / 2;
         let kept = self.previous.filter(|_| !is_reliable || self.current.is_none());
         self.previous = self.current.take().into_iter().chain(kept).min();
     }
@@ -200,8 +189,7 @@ impl Baseline {
     }
 
     fn begin_drain_for(&mut self, time: Micros, permits: u32) {
-        self.drain =
-            Drain { began: self.now, until: self.now + time, permits, waits_since: self.now, ..Drain::default() };
+        self.drain = Drain { began: self.now, until: self.now + time, permits, ..Drain::default() };
     }
 
     /// Whether the draining queues may have a permit, or `None` if the drain has ended.
@@ -212,12 +200,9 @@ impl Baseline {
 
     #[inline]
     pub(super) fn add_to_drain(&mut self) {
-        if self.is_drain_stuck() {
-            self.drain.permits = 0;
-            self.drain.stuck_before = self.now;
-        }
-        if self.drain.permits == 0 {
-            self.drain.waits_since = self.now;
+        if !self.drain.has_emptied && self.drain_has_room(self.now) == Some(true) {
+            let until = self.drain.until.min(self.now + DRAIN_MARGIN);
+            self.drain = Drain { until, permits: 0, stuck_before: self.now, has_emptied: true, ..self.drain };
         }
         self.drain.permits += 1;
     }
@@ -229,20 +214,9 @@ impl Baseline {
         }
     }
 
-    /// Whether its permits should have returned. They wait for a lock or for slow SQL then, and not in the queue of the
-    /// backend.
+    /// Whether the permits from before the drain should have returned. They wait for a lock or for slow SQL then,
+    /// and not in the queue of the backend.
     fn is_drain_stuck(&self) -> bool {
-        self.now - self.drain.waits_since > self.recent.min(MAX_QUEUEING + self.of(Class::Call))
-    }
-
-    /// Notes a commit of a draining queue, after its permit was removed.
-    #[inline]
-    pub(super) fn record_in_drain(&mut self, began: Micros) {
-        if self.drain.permits == 0 && began > self.drain.began {
-            self.drain.commits = self.drain.commits.saturating_add(1);
-            if self.drain.commits >= COMMITS_PER_DRAIN {
-                self.drain.until = self.drain.until.min(self.now);
-            }
-        }
+        !self.drain.has_emptied && self.now - self.drain.began > self.recent.min(MAX_QUEUEING + self.of(Class::Call))
     }
 }

@@ -11,6 +11,9 @@ use super::work::{Micros, TARGET_MICROS};
 /// An interval has at least this many commits.
 const MIN_COMMITS: u64 = 8;
 
+/// The mean latency rises if it exceeds that of the previous interval by a quarter, and by this.
+const MIN_RISE: Micros = 10_000;
+
 /// A throughput below this fraction of the lower demand comes with a jump, or else the backend has lost capacity.
 const COLLAPSED: f32 = 0.33;
 
@@ -31,13 +34,11 @@ pub(super) struct MeanLatency {
     pub(super) lowest: Micros,
     /// The mean latency of the last interval.
     pub(super) last: Micros,
-    /// At the end of that interval, the throughput was less than [`RISEN`] times the demand.
-    pub(super) is_within_demand: bool,
     interval: Interval,
     /// Two estimates in rows per microsecond. The higher one follows a load that has just begun, but also each burst.
     higher_demand: f32,
     lower_demand: f32,
-    /// The time since the last fast interval, and the rows that were written in it.
+    /// The time since the last interval with a low and steady latency, and the rows that were written in it.
     slow_time: f32,
     written: f32,
 }
@@ -83,16 +84,17 @@ impl MeanLatency {
     #[cold]
     fn end_interval(&mut self, now: Micros, baseline: Micros) {
         let interval = replace(&mut self.interval, Interval { began: now, ..Interval::default() });
-        let length = (now - interval.began) as f32;
-        let throughput = interval.rows as f32 / length;
-        self.last = interval.total_latency / interval.commits;
+        let previous = replace(&mut self.last, interval.total_latency / interval.commits);
         self.written += interval.rows as f32;
-        self.slow_time += length;
-        self.is_within_demand = self.written < RISEN * self.higher_demand * self.slow_time;
-        let has_fallen = (COLLAPSED * self.lower_demand..self.higher_demand).contains(&(self.written / self.slow_time));
+        self.slow_time += (now - interval.began) as f32;
+        let throughput = self.written / self.slow_time;
+        let has_fallen = (COLLAPSED * self.lower_demand..self.higher_demand).contains(&throughput);
         self.lowest = if has_fallen { self.last } else { self.lowest.min(self.last) };
-        if self.last < TARGET_MICROS / 2 + 2 * baseline {
-            let average = |old: f32, period: f32| throughput + (old - throughput) * libm::expf(-length / period);
+        // The first commits of a flood are still fast. But their latency rises, and their throughput is no demand.
+        let is_rising = previous > 0 && self.last > previous * 5 / 4 + MIN_RISE;
+        if !is_rising && self.last < TARGET_MICROS / 2 + 2 * baseline {
+            let average =
+                |old: f32, period: f32| throughput + (old - throughput) * libm::expf(-self.slow_time / period);
             self.higher_demand =
                 average(self.higher_demand, SHORT_AVERAGE).max(average(self.higher_demand, LONG_AVERAGE));
             self.lower_demand = average(self.lower_demand, LONG_AVERAGE);

@@ -170,9 +170,6 @@ impl Permits {
                 let samples = if replace(&mut self.has_committed, true) { ROW_SAMPLES } else { 1.0 };
                 self.mean_rows += (f32::from(rows.max(1)) - self.mean_rows) / samples;
                 window.baseline.record(now, latency, if self.class == Class::Background { 0 } else { rows });
-                if self.drains {
-                    window.baseline.record_in_drain(grant.began);
-                }
             }
             WorkOutcome::Other if !self.has_committed => self.mean_rows = 1.0,
             WorkOutcome::Other => {}

@@ -289,15 +289,16 @@ impl<T> Queue<T> {
             let has_backlog = self.is_saturated(now) || self.is_congested(now) && self.waiting() > 0;
             has_backlog && !window.baseline.exceeds_capacity(Class::Call)
         } else {
-            self.is_saturated(now) || self.has_backlog_in_excess(window)
+            self.is_saturated(now)
         };
         causes_queue && self.permits.has_committed
     }
 
     /// Decides whether it takes part in a drain. Returns the permits that then have to return.
     pub(super) fn join_drain(&mut self, now: Micros, window: &Window) -> u32 {
-        let causes_load =
-            self.class == Class::Background || self.has_backlog_in_excess(window) || self.is_saturated(now);
+        // The waiters of any queue would take what the other queues and members leave in the drain.
+        let has_backlog = self.waiting() > 0 && window.baseline.exceeds_capacity(Class::Call);
+        let causes_load = self.class == Class::Background || has_backlog || self.is_saturated(now);
         let drains = causes_load && self.permits.has_committed;
         if drains {
             self.suspend_rounds(now);
@@ -316,11 +317,6 @@ impl<T> Queue<T> {
             waiting: self.waiting(),
             is_shedding: self.is_overloaded(now),
         })
-    }
-
-    /// Its waiters would take what the other queues and members leave in a drain.
-    fn has_backlog_in_excess(&self, window: &Window) -> bool {
-        self.waiting() > 0 && window.baseline.exceeds_capacity(Class::Call)
     }
 
     const fn is_congested(&self, now: Micros) -> bool {

@@ -82,7 +82,7 @@ impl Form {
             Self::First | Self::Flood(Flood::First) | Self::Miss(Lazy::StoredChange | Lazy::KeyedMemoryChange) => 2,
             Self::Hit(Lazy::KeyedMemoryChange) | Self::Flood(Flood::Audit) => 2,
             // A call may have to wait for the previous commit of its grain.
-            Self::Queued | Self::Atomic | Self::Flood(Flood::Atomic) => 2,
+            Self::Scheduled | Self::Queued | Self::Atomic | Self::Flood(Flood::Atomic) => 2,
             _ => 1,
         }
     }
