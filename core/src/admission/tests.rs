@@ -434,6 +434,77 @@ fn stuck_commit_does_not_prolong_a_drain() {
 }
 
 #[test]
+fn drain_ends_although_its_commit_waits_for_other_members() {
+    let mut member = Member::default();
+    member.run(400, |member| member.offer(call("add", member.now), 10));
+    while member.backend.iter().any(|(_, grant)| grant.began < 4_000_000) {
+        member.run(1, |member| member.offer(call("add", member.now), 10));
+    }
+    let Member { mut controller, now, backend, .. } = member;
+    assert_eq!(backend.len(), 1);
+    assert!(controller.poll(at(now + 240)).is_none());
+
+    let resumed = from_fn(|| controller.poll(at(now + 250))).filter_map(|(_, grant)| grant).count();
+    assert!(resumed >= 16, "{resumed}");
+}
+
+#[test]
+fn slow_drain_does_not_shrink_the_window() {
+    let mut member = Member::default();
+    member.run(400, |member| member.offer(call("add", member.now), 10));
+    let Member { mut controller, mut now, backend, .. } = member;
+    let before = controller.window.size(now * 1_000);
+    for (_, grant) in backend.into_iter().take(25) {
+        now += 40;
+        controller.finish(at(now), grant, ONE_ROW);
+    }
+    assert!(controller.window.size(now * 1_000) >= 0.9 * before);
+}
+
+#[test]
+fn queue_with_a_backlog_joins_the_drain_of_a_flood() {
+    let mut member = Member::default();
+    member.run(300, |member| member.offer(call("add", member.now), 10));
+    member.offer(call("burst", member.now), 1);
+    member.run(95, |member| member.offer(call("add", member.now), 10));
+    member.offer(call("burst", member.now), 100);
+    member.run(35, |member| member.offer(call("add", member.now), 10));
+    assert!(member.backend.iter().all(|(_, grant)| grant.began < 4_000_000));
+}
+
+/// The suspected baseline after some half seconds, each with this many commits of this latency.
+fn suspicion_after(intervals: impl IntoIterator<Item = (u64, u64)>) -> u64 {
+    let mut baseline = baseline::Baseline::default();
+    let mut now = 1_000_000;
+    for (commits, latency) in intervals {
+        for _ in 0..commits {
+            now += 500_000 / commits;
+            baseline.record(now, latency * 1_000, 1);
+        }
+    }
+    baseline.suspected() / 1_000
+}
+
+#[test]
+fn commits_that_fall_behind_the_demand_are_suspected_to_be_slow() {
+    let suspected = suspicion_after([(50, 100); 20].into_iter().chain([(40, 200), (40, 400), (40, 600), (40, 800)]));
+    assert!(suspected >= 800, "{suspected}");
+}
+
+#[test]
+fn beginning_of_a_flood_is_no_demand() {
+    let flood = [(200, 200), (200, 300), (200, 400), (125, 600), (100, 800), (100, 800)];
+    let suspected = suspicion_after([(50, 100); 20].into_iter().chain(flood));
+    assert!(suspected <= 100, "{suspected}");
+}
+
+#[test]
+fn pause_in_a_flood_is_not_suspected_to_be_slow() {
+    let flood = [(200, 600), (200, 600), (1, 1_000), (200, 1_000)];
+    assert_eq!(suspicion_after([(50, 100); 20].into_iter().chain(flood)), 0);
+}
+
+#[test]
 fn stuck_method_does_not_fill_the_window() {
     let mut controller = Controller::default();
     fill(&mut controller, 0, &call("stuck", 0));
