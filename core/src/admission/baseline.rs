@@ -150,7 +150,9 @@ impl Baseline {
         if self.mean.has_load_risen() {
             self.latency.lowest = 0;
         }
-        if self.suspected() > (2 * suspected).max(TARGET_MICROS / 2) {
+        if self.suspected() <= TARGET_MICROS / 2 {
+            self.opens_until = 0;
+        } else if self.suspected() > 2 * suspected {
             self.opens_until = now + latency.min(TARGET_MICROS);
         }
         self.recent = latency.max(self.recent - self.recent / RECENT_DIVISOR);
