@@ -92,7 +92,9 @@ impl MeanLatency {
         self.lowest = if has_fallen { self.last } else { self.lowest.min(self.last) };
         // The first commits of a flood are still fast. But their latency rises, and their throughput is no demand.
         let is_rising = previous > 0 && self.last > previous * 5 / 4 + MIN_RISE;
-        if !is_rising && self.last < TARGET_MICROS / 2 + 2 * baseline {
+        // A baseline that includes the queue of a flood must not make that flood the demand either.
+        let is_low = self.last < TARGET_MICROS.min(TARGET_MICROS / 2 + 2 * baseline);
+        if is_low && !is_rising {
             let average =
                 |old: f32, period: f32| throughput + (old - throughput) * libm::expf(-self.slow_time / period);
             self.higher_demand =

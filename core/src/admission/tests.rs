@@ -499,6 +499,11 @@ fn beginning_of_a_flood_is_no_demand() {
 }
 
 #[test]
+fn flood_that_meets_a_new_member_is_no_demand() {
+    assert_eq!(suspicion_after([(200, 600); 6].into_iter().chain([(100, 1_200); 4])), 0);
+}
+
+#[test]
 fn pause_in_a_flood_is_not_suspected_to_be_slow() {
     let flood = [(200, 600), (200, 600), (1, 1_000), (200, 1_000)];
     assert_eq!(suspicion_after([(50, 100); 20].into_iter().chain(flood)), 0);
