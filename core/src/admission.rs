@@ -9,7 +9,7 @@
 //!    many as the commits of its queue usually write. By Little's law the window grows while the latency is below the
 //!    target, and shrinks while it is above. Members need not coordinate, because they all measure the same backend. A
 //!    burst may exceed the window if it cannot wait for that growth.
-//! 2. **Latency is not queueing.** Each target is at least twice the [baseline], which is the latency without a queue.
+//! 2. **Latency is not queueing.** Each target is at least twice the *baseline*, which is the latency without a queue.
 //!    So a slow disk, a slow standby or a distant database opens the window. It opens at once if a higher
 //!    baseline is suspected, and closes again if calls have to wait in spite of that.
 //! 3. **Background work** has a shorter target, so a backlog adds little latency to calls. It may always write as many

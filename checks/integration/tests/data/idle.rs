@@ -103,7 +103,7 @@ async fn scans_of_a_round_are_batched() {
 async fn assert_at_most_20_statements_a_second(discovery: Discovery) {
     let Some(cluster) = IdleCluster::start(discovery).await else { return };
     cluster.reset().await;
-    eventually("the start is over", async || cluster.count("gristmill_reminders AS all_of_them").await >= 8.0).await;
+    eventually("the start is over", async || cluster.count("gristmill_take_reminders_1").await >= 8.0).await;
     let since = cluster.reset().await;
     // It spans several of the checks that a member makes every 5 s.
     sleep(Duration::from_secs(29)).await;
