@@ -38,8 +38,8 @@ pub enum Class {
     Activation,
     /// Work that no caller outside the library waits for.
     Background,
-    /// An activation for such work. It takes turns with the other activations, and leaves the share of background work
-    /// to its commits.
+    /// An activation for such work, or the commit that lets the memory budget end one. It takes turns with the other
+    /// activations, and leaves the share of background work to its commits.
     BackgroundActivation,
 }
 

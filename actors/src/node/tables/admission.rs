@@ -89,6 +89,7 @@ struct Waiting<'a>(&'a Arc<Admission>, WaiterId);
 impl<'a> Work<'a> {
     /// The names under which the activities of the library are reported, in place of a method.
     pub(crate) const ACTIVATION: &'static str = "(activation)";
+    pub(crate) const DEACTIVATION: &'static str = "(deactivation)";
     pub(crate) const ERASURE: &'static str = "(erasure)";
     pub(crate) const FLUSH: &'static str = "(flush)";
     pub(crate) const INBOX: &'static str = "(inbox)";
@@ -119,6 +120,10 @@ impl<'a> Work<'a> {
 
     pub(crate) const fn background_activation(kind: &'a str) -> Self {
         Self { class: Class::BackgroundActivation, ..Self::activation(kind, None) }
+    }
+
+    pub(crate) const fn deactivation(kind: &'a str) -> Self {
+        Self { method: Self::DEACTIVATION, ..Self::background_activation(kind) }
     }
 
     pub(crate) const fn background(kind: &'a str, method: &'a str) -> Self {

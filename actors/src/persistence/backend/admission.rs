@@ -28,6 +28,13 @@ impl GrainBackend {
         Work::call(&self.grain.kind, &message.message, message.origin.deadline)
     }
 
+    /// The work of the next background turn. One that the memory budget has asked for must not wait behind the backlog
+    /// that fills the memory.
+    pub(in crate::persistence) fn background_work<'a>(&'a self, method: &'a str) -> Work<'a> {
+        let kind = &self.grain.kind;
+        if self.is_reclaiming() { Work::deactivation(kind) } else { Work::background(kind, method) }
+    }
+
     /// Its caller gets `Overloaded`, unless the call has waited because of an outage.
     #[cold]
     pub(crate) fn failure_of_shed_call(&self) -> Failure {

@@ -15,7 +15,8 @@ pub(super) struct Footprint {
     bytes: AtomicUsize,
     job_bytes: AtomicUsize,
     last_use: AtomicU64,
-    ignores_next_use: AtomicBool,
+    /// The budget itself has caused the next turn, which is therefore no use.
+    is_reclaiming: AtomicBool,
 }
 
 impl GrainBackend {
@@ -33,8 +34,8 @@ impl GrainBackend {
     #[inline]
     pub(crate) fn record_use(&self) {
         let Some(footprint) = &self.footprint else { return };
-        if footprint.ignores_next_use.load(Relaxed) {
-            footprint.ignores_next_use.store(false, Relaxed);
+        if footprint.is_reclaiming.load(Relaxed) {
+            footprint.is_reclaiming.store(false, Relaxed);
         } else {
             footprint.last_use.store(self.node().memory.next_use(), Relaxed);
         }
@@ -42,10 +43,15 @@ impl GrainBackend {
 
     /// Called before a turn that the budget itself causes.
     #[cfg(feature = "serde")]
-    pub(crate) fn ignore_next_use(&self) {
+    pub(crate) fn begin_reclaim(&self) {
         if let Some(footprint) = &self.footprint {
-            footprint.ignores_next_use.store(true, Relaxed);
+            footprint.is_reclaiming.store(true, Relaxed);
         }
+    }
+
+    /// Whether that turn has yet to begin.
+    pub(super) fn is_reclaiming(&self) -> bool {
+        self.footprint.as_ref().is_some_and(|footprint| footprint.is_reclaiming.load(Relaxed))
     }
 
     #[cfg(feature = "serde")]

@@ -111,8 +111,7 @@ impl Driver {
             permit.limits = Some(Box::new(LimitPermits { deaths: 0, _of_kind: Some(of_kind), _isolation: None }));
         }
         if let Some(method) = needs.method.as_ref().filter(|_| !shares_commit) {
-            permit.admission =
-                Some(self.backend.admission().try_acquire(Work::background(&self.backend.grain.kind, method))?);
+            permit.admission = Some(self.backend.admission().try_acquire(self.backend.background_work(method))?);
         }
         Some(permit)
     }
@@ -133,8 +132,7 @@ impl Driver {
             let limits = LimitPermits { deaths: needs.deaths, _of_kind: of_kind, _isolation: Some(end_of_turn) };
             let mut permit = TurnPermit { admission: None, limits: needs.has_limits().then(|| Box::new(limits)) };
             if let Some(method) = &needs.method {
-                permit.admission =
-                    self.backend.admission().acquire(Work::background(&self.backend.grain.kind, method), 0).await;
+                permit.admission = self.backend.admission().acquire(self.backend.background_work(method), 0).await;
             }
             (permit, isolation)
         };

@@ -48,7 +48,7 @@ impl JobHost {
     }
 
     async fn wake_up_early(self: Arc<Self>) {
-        self.activation.driver.backend.ignore_next_use();
+        self.activation.driver.backend.begin_reclaim();
         let context = &self.activation.context;
         let node = context.cluster.original_node();
         let next = match send(&own_grain(context), &Message::default()).await {

@@ -1,9 +1,11 @@
 //! Background work shares the database with calls, and waits at no cost.
 
+use std::cell::Cell;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
 use gristmill::durable::DurableCallStatus;
 use gristmill::report::Wanted;
 use gristmill::{CallError, Kind};
@@ -351,6 +353,28 @@ async fn jobs_that_wait_for_their_limit_fit_into_the_memory_budget() {
     assert!(began.elapsed() < time_of_steps * 5 / 4, "the permits were unused");
     // A step has its record, and a few writes each time that its job leaves the queue.
     assert!(usage.transactions < 10 * 3 * JOBS);
+}
+
+/// Each of these calls causes more background work than its share allows.
+#[tokio::test(start_paused = true)]
+async fn jobs_that_busy_callers_start_fit_into_the_memory_budget() {
+    /// Room for about 90 jobs.
+    const BUDGET: usize = 1 << 20;
+
+    let workers = TestCluster::builder().kind(Kind::of::<Worker>());
+    let fixture = Fixture::start_with(LIMITED, workers, |config| config.memory_budget(BUDGET)).await;
+    let load = Load::new(&fixture, Form::Keyed, 20).await;
+    let most = Cell::new(0);
+    let start = async |number| {
+        fixture.worker(number).start_sleeping_job().await.unwrap();
+        most.set(most.get().max(fixture.context().metrics().unwrap().grain_memory_bytes));
+    };
+    let outcomes = load.open_loop(0.05 * CAPACITY, stream::iter(0..1_000).for_each_concurrent(16, start)).await;
+
+    let percent = 100 * most.get() / BUDGET as u64;
+    println!("the grains take up to {percent} % of the budget");
+    assert!((90..125).contains(&percent));
+    outcomes.assert_success(100);
 }
 
 #[tokio::test(start_paused = true)]

@@ -115,6 +115,10 @@ impl Worker {
         turn.after(delay).send(turn.me().work(step));
     }
 
+    pub(super) fn start_sleeping_job(&mut self, turn: &Turn<Self>) {
+        turn.send(turn.me().sleep_for_a_day());
+    }
+
     pub(super) fn listen(&mut self, turn: &Turn<Self>) {
         turn.subscribe(&NEWS);
     }
@@ -122,6 +126,10 @@ impl Worker {
     #[call(subscriber)]
     fn hear(&mut self, is_done: bool) {
         self.is_done = is_done;
+    }
+
+    async fn sleep_for_a_day(job: &Job<Self>) {
+        job.sleep("wait", Duration::from_secs(86_400)).await;
     }
 
     async fn work(job: &Job<Self>, step: Duration) {
