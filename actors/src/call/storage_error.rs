@@ -8,6 +8,8 @@ use super::running::Running;
 /// The key of the detail that names a violated SQL constraint.
 pub(crate) const CONSTRAINT: &str = "constraint";
 
+const SHED_QUERY: &str = "too many queries of this method are waiting: retry later";
+
 /// Converts the error of a read, which cannot have changed anything, for the running grain.
 pub(crate) fn read_error(error: StorageError) -> StorageError {
     let error = changed_nothing(error);
@@ -31,7 +33,14 @@ pub(crate) fn outage() -> StorageError {
 
 /// The error of a query that admission control has shed.
 pub(crate) fn shed_query() -> StorageError {
-    StorageError::Unavailable("too many queries of this method are waiting: retry later".into())
+    StorageError::Unavailable(SHED_QUERY.into())
+}
+
+/// Whether a method has returned that error. A retry would add to the load, so its call counts as shed if it has no
+/// other effects.
+#[cfg(feature = "serde")]
+pub(crate) fn is_shed_query(error: &GrainError) -> bool {
+    matches!(error.code, ErrorCode::Unavailable | ErrorCode::Aborted) && error.message.ends_with(SHED_QUERY)
 }
 
 impl From<StorageError> for GrainError {

@@ -4,8 +4,8 @@ use alloc::collections::VecDeque;
 use core::mem::{replace, take};
 
 use super::estimate::{Latency, Throughput};
-use super::window::{FLOOR, LONG_TIMEOUT, Window, floor_for, raised, target_of, target_of_class};
-use super::work::{Class, Grant, Micros, TARGET_MICROS, WorkOutcome};
+use super::window::{FLOOR, Window, floor_for, raised, target_of, target_of_class};
+use super::work::{Class, Grant, LONG_TIMEOUT, Micros, TARGET_MICROS, WorkOutcome};
 
 /// Younger work is not stuck, even if it is overtaken. An atomic call may wait this long for its grains.
 const MIN_STUCK: Micros = 100_000;

@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use super::baseline::Baseline;
 use super::estimate::Throughput;
-use super::work::{Class, Deadline, Micros, TARGET_MICROS};
+use super::work::{Class, Deadline, LONG_TIMEOUT, Micros, TARGET_MICROS};
 
 /// The latency at which the window stops growing, unless twice the baseline is more. It is a tenth of the default
 /// timeout of a call.
@@ -24,9 +24,6 @@ const RAMP_UP_ROUND_TRIPS: Micros = 40;
 
 /// A call may have to wait, and to load its grain before it commits. So its target is this fraction of its timeout.
 const TARGETS_PER_TIMEOUT: Micros = 4;
-
-/// Work with a longer timeout, or with none, is treated like a call with this one.
-pub(super) const LONG_TIMEOUT: u32 = 5_000_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Window {

@@ -8,6 +8,9 @@ pub(super) type Micros = u64;
 /// See [`TARGET`](super::TARGET).
 pub(super) const TARGET_MICROS: Micros = 500_000;
 
+/// For its target, work with a longer timeout or with none is treated like a call with this one.
+pub(super) const LONG_TIMEOUT: u32 = 5_000_000;
+
 /// Work that needs the storage backend.
 #[derive(Debug, Clone, Copy)]
 pub struct Work<'a> {
@@ -95,10 +98,14 @@ pub(super) struct QueueId(u64);
 impl Work<'_> {
     /// Calls whose timeouts differ by a factor of four have different queues. A batch program then neither delays
     /// interactive calls, nor is shed because of them.
+    ///
+    /// Queries have no queue for short timeouts. A retry or a later part of an atomic call has only the rest of its
+    /// timeout, and would get further permits for the same connections.
     #[inline]
     pub(super) fn queue(&self) -> QueueId {
         let deadline = self.deadline.filter(|_| self.class == Class::Call);
-        let magnitude = deadline.map_or(0, |deadline| (deadline.timeout() | 2).ilog2().div_ceil(2));
+        let shortest = if self.is_read { LONG_TIMEOUT.into() } else { 2 };
+        let magnitude = deadline.map_or(0, |deadline| deadline.timeout().max(shortest).ilog2().div_ceil(2));
         QueueId(self.id.0 ^ (u64::from(magnitude) << 2 | self.class as u64))
     }
 }

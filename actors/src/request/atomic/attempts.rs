@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::hop::Hop;
 use crate::call::atomic::{AtomicCall, LaterPart, is_refusal, refused_part};
 use crate::call::request_error::RequestError;
+use crate::call::storage_error::is_shed_query;
 use crate::call::{ErrorCode, GrainError, Reply};
 use crate::node::context::ClusterContext;
 use crate::request::GrainRef;
@@ -65,6 +66,7 @@ impl<'a> Attempts<'a> {
             let error = match self.attempt(activate).await {
                 Ok(reply) => return Ok(reply),
                 Err(RequestError::DeadlineExceeded { .. }) => RequestError::DeadlineExceeded { after: self.timeout },
+                Err(RequestError::Rejected(error)) if is_shed_query(&error) => RequestError::Overloaded,
                 Err(error) if is_from_older_member(&error) && take(&mut self.call.checks_absence) => continue,
                 Err(error) => error,
             };

@@ -1,8 +1,10 @@
-//! Scenarios that were seen on PostgreSQL with one member.
+//! Fixed scenarios with one member. Most were seen on PostgreSQL.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::form::{Flood, Form, Lazy};
+use crate::journal::Call;
 use crate::runner::assert_passes;
 use crate::scenario::{Arrivals, Callers, Delay, Fault, FaultKind, NEVER, RECOVERY, SECOND, Scenario, Speed, Traffic};
 
@@ -52,4 +54,24 @@ fn import_uses_what_calls_leave() {
     let changes = Traffic::new(Form::Keyed, Arrivals::Random, 30.0);
     let import = FaultKind::Import { items: 400, has_jobs: true };
     assert_passes(&scenario(200, changes, vec![fault(import, SECOND)], 30 * SECOND));
+}
+
+/// The connections can serve seven of these calls in a second. A retry of a shed one would take a connection, but have
+/// too little time left to succeed.
+#[test]
+fn atomic_calls_with_slow_queries_keep_their_goodput() {
+    const MEASURED: Range<Duration> = Duration::from_secs(9)..Duration::from_secs(17);
+
+    let changes = Traffic::new(Form::Plain, Arrivals::Even, 5.0);
+    let traffic = Traffic::new(Form::Flood(Flood::AtomicAudit), Arrivals::Random, 21.0);
+    let queries = Fault { kind: FaultKind::SlowQueries { time: SECOND * 57 / 100, traffic }, period: SECOND..NEVER };
+    let outcome = assert_passes(&scenario(300, changes, vec![queries], MEASURED.end + traffic.timeout));
+
+    let flood = || outcome.calls.iter().filter(|call| call.stream == 1);
+    let has_succeeded = |call: &&Call| call.answer.is_some() && call.error().is_none();
+    let successes = flood().filter(|call| MEASURED.contains(&call.sent)).filter(has_succeeded).count();
+    println!("{successes} of 56 possible calls succeed");
+    assert!(successes >= 45);
+    let mut errors = flood().filter_map(Call::error);
+    assert_eq!(errors.find(|error| error.to_string().contains("too many queries")), None);
 }

@@ -38,6 +38,7 @@ pub(crate) struct Outcome {
     pub(crate) trace: u64,
     /// What each stream and the database did in each second.
     pub(crate) timeline: String,
+    pub(crate) calls: Vec<Call>,
 }
 
 /// Sends the calls of one stream.
@@ -51,17 +52,18 @@ struct Sender {
 }
 
 pub(crate) fn run(scenario: &Scenario, seed: u64) -> Outcome {
-    let timeline = Mutex::new(String::new());
+    let seen = Mutex::default();
     let body = async |world: &World| {
         let observed = perform(world, scenario).await;
-        *timeline.lock().unwrap() = crate::timeline::describe(&observed);
+        *seen.lock().unwrap() = (crate::timeline::describe(&observed), observed.records.calls.clone());
         if let Some((rule, message)) = rules::first_violation(&observed) {
             world.violate(rule, message);
         }
     };
     let builder = if scenario.needs_tables() { World::builder().tables(TABLES) } else { World::builder() };
     let run = search(builder, &body).run(&Plan::new(seed));
-    Outcome { trace: run.trace(), violation: run.violation, timeline: timeline.into_inner().unwrap() }
+    let (timeline, calls) = seen.into_inner().unwrap();
+    Outcome { trace: run.trace(), violation: run.violation, timeline, calls }
 }
 
 async fn perform<'a>(world: &World, scenario: &'a Scenario) -> Observed<'a> {

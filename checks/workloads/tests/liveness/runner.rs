@@ -35,10 +35,11 @@ pub(crate) fn run_seeds(seeds: Range<u64>) {
 }
 
 #[track_caller]
-pub(crate) fn assert_passes(scenario: &Scenario) {
+pub(crate) fn assert_passes(scenario: &Scenario) -> Outcome {
     let outcome = run(scenario, 0);
     assert!(outcome.violation.is_none(), "{}", describe(scenario, &outcome));
     println!("{}", outcome.timeline);
+    outcome
 }
 
 /// Removes faults and healthy traffic for as long as the same rule is violated.

@@ -23,7 +23,7 @@ use super::creation::not_found;
 use super::presence;
 use crate::call::outcome::Outcome;
 use crate::call::queued_read::{QueuedRead, Reads};
-use crate::call::storage_error::shed_query;
+use crate::call::storage_error::is_shed_query;
 use crate::call::trace::{Relation, Side};
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Refused, Running};
 use crate::grain::stream::Outlet;
@@ -123,8 +123,7 @@ impl Activation {
                 }
                 _ => self.run(method, envelope, begun, self.read(view, &snapshot, method, envelope)).await,
             };
-            // The caller would retry a storage error at once, and add to the load.
-            if answer.as_ref().is_err_and(|error| *error == shed_query().into()) {
+            if answer.as_ref().is_err_and(is_shed_query) {
                 return Err(self.driver.backend.failure_of_shed_call());
             }
             Ok(answer)
