@@ -5,17 +5,19 @@
 //! period: their permits return, and one of them commits alone. The periods follow the wall clock, so that all members
 //! drain together. BBR measures the round-trip time like this (Cardwell et al., ACM Queue 14.5, 2016).
 //!
-//! Healthy work cannot wait for two periods. So a higher baseline is *suspected* at once if the latency
+//! Healthy calls cannot wait for two periods. So a higher baseline is *suspected* at once if the latency
 //! [jumps](Latency), or if the [throughput falls](MeanLatency). That opens the window. A stall, a large batch or a loss
 //! of capacity can look the same. The suspicion therefore ends if calls exceed the capacity anyway. It also ends if the
 //! load has risen, because this member could then take the whole backend from the others. If nothing waits, a high
 //! estimate is tested by a short drain, which healthy calls can afford.
+//!
+//! Background work follows no suspicion. Its own large batches would cause the next jump, and raise its target again.
 
 use core::time::Duration;
 
 use super::demand::MeanLatency;
 use super::estimate::Latency;
-use super::work::{Class, Micros, TARGET_MICROS, micros};
+use super::work::{Micros, TARGET_MICROS, micros};
 use crate::time::Timestamp;
 
 const PERIOD: Micros = 4_000_000;
@@ -46,9 +48,8 @@ pub(super) struct Baseline {
     end_of_period: Micros,
     /// The time of the latest input.
     now: Micros,
-    /// Until these times, calls and background work exceed the capacity.
+    /// Until this time, calls exceed the capacity.
     calls_exceed_until: Micros,
-    background_exceeds_until: Micros,
     drain: Drain,
 }
 
@@ -74,17 +75,11 @@ impl Baseline {
         }
     }
 
-    /// Background work has no deadline to protect, so it takes a jump for the baseline until it exceeds the capacity.
     #[inline]
-    pub(super) fn of(&self, class: Class) -> Micros {
-        let lowest = match (self.current, self.previous) {
+    pub(super) fn measured(&self) -> Micros {
+        match (self.current, self.previous) {
             (Some(current), Some(previous)) => current.min(previous),
             (current, previous) => current.or(previous).unwrap_or_default(),
-        };
-        if class == Class::Background && !self.exceeds_capacity(class) {
-            lowest.max(self.latency.lowest)
-        } else {
-            lowest
         }
     }
 
@@ -96,25 +91,19 @@ impl Baseline {
 
     /// The highest of the estimates.
     pub(super) fn highest(&self) -> Micros {
-        self.of(Class::Call).max(self.latency.lowest).max(self.mean.lowest)
+        self.measured().max(self.latency.lowest).max(self.mean.lowest)
     }
 
     #[inline]
-    pub(super) const fn exceeds_capacity(&self, class: Class) -> bool {
-        let is_background = matches!(class, Class::Background);
-        self.now < if is_background { self.background_exceeds_until } else { self.calls_exceed_until }
+    pub(super) const fn calls_exceed_capacity(&self) -> bool {
+        self.now < self.calls_exceed_until
     }
 
-    /// Notes that a class exceeds the capacity. That is assumed to last through the next drain. Background
-    /// work gets only its share beside a flood of calls, whatever its own backlog.
-    pub(super) const fn note_excess(&mut self, class: Class) {
-        let until = self.now + PERIOD * 5 / 4;
-        self.background_exceeds_until = until;
-        if !matches!(class, Class::Background) {
-            self.calls_exceed_until = until;
-            self.latency.lowest = 0;
-            self.mean.note_excess();
-        }
+    /// Notes that calls exceed the capacity. That is assumed to last through the next drain.
+    pub(super) const fn note_excess(&mut self) {
+        self.calls_exceed_until = self.now + PERIOD * 5 / 4;
+        self.latency.lowest = 0;
+        self.mean.note_excess();
     }
 
     /// Whether work that began at this time takes far longer than a later commit has.
@@ -142,7 +131,7 @@ impl Baseline {
                 self.drain.until = self.drain.until.min(now);
             }
         } else {
-            self.mean.record(now, latency, rows, self.of(Class::Call));
+            self.mean.record(now, latency, rows, self.measured());
         }
         if !is_past_excess {
             self.mean.note_excess();
@@ -219,6 +208,6 @@ impl Baseline {
     /// Whether the permits from before the drain should have returned. They wait for a lock or for slow SQL then,
     /// and not in the queue of the backend.
     fn is_drain_stuck(&self) -> bool {
-        !self.drain.has_emptied && self.now - self.drain.began > self.recent.min(MAX_QUEUEING + self.of(Class::Call))
+        !self.drain.has_emptied && self.now - self.drain.began > self.recent.min(MAX_QUEUEING + self.measured())
     }
 }

@@ -104,7 +104,7 @@ impl Permits {
     /// Raises a target for the baseline.
     #[inline]
     pub(super) fn target(&self, wanted: Micros, is_read: bool, window: &Window) -> Micros {
-        raised(wanted, if is_read { self.reads.lowest } else { window.baseline.of(self.class) })
+        raised(wanted, if is_read { self.reads.lowest } else { window.baseline.measured() })
     }
 
     /// The latency at which its permits stop growing.

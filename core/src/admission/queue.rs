@@ -287,7 +287,7 @@ impl<T> Queue<T> {
     pub(super) fn needs_drain(&self, now: Micros, window: &Window) -> bool {
         let causes_queue = if self.class == Class::Background {
             let has_backlog = self.is_saturated(now) || self.is_congested(now) && self.waiting() > 0;
-            has_backlog && !window.baseline.exceeds_capacity(Class::Call)
+            has_backlog && !window.baseline.calls_exceed_capacity()
         } else {
             self.is_saturated(now)
         };
@@ -297,7 +297,7 @@ impl<T> Queue<T> {
     /// Decides whether it takes part in a drain. Returns the permits that then have to return.
     pub(super) fn join_drain(&mut self, now: Micros, window: &Window) -> u32 {
         // The waiters of any queue would take what the other queues and members leave in the drain.
-        let has_backlog = self.waiting() > 0 && window.baseline.exceeds_capacity(Class::Call);
+        let has_backlog = self.waiting() > 0 && window.baseline.calls_exceed_capacity();
         let causes_load = self.class == Class::Background || has_backlog || self.is_saturated(now);
         let drains = causes_load && self.permits.has_committed;
         if drains {
@@ -349,9 +349,9 @@ impl<T> Queue<T> {
         let long_target = target.max(TARGET_MICROS);
         let is_outdated = !self.is_read && now - length < window.baseline.opens_until;
         if length <= MAX_ROUND_TARGETS * long_target && !is_outdated && self.round.was_limited(now) {
-            let is_burst = self.class != Class::Background && self.round.has_caught_up(self.waiting());
-            if self.delays_commits() && !is_burst {
-                window.baseline.note_excess(self.class);
+            let is_burst = self.round.has_caught_up(self.waiting());
+            if self.class != Class::Background && self.delays_commits() && !is_burst {
+                window.baseline.note_excess();
             }
             // The first round of reads may have ended while their permits were still growing.
             let is_certain = self.is_saturated(now) || self.overload.is_some() || self.oldest_read_is_late(now);

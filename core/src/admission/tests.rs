@@ -305,7 +305,7 @@ fn queue_that_a_stall_has_left_is_no_baseline() {
             in_flight.push_back((free_at, grant));
         }
     }
-    assert_eq!(controller.window.allowed_latency(Class::Call, window::LONG_TIMEOUT), work::TARGET_MICROS);
+    assert_eq!(controller.window.allowed_latency(Class::Call, work::LONG_TIMEOUT), work::TARGET_MICROS);
 }
 
 #[test]
@@ -373,6 +373,18 @@ fn flood_of_calls_leaves_half_to_background_work() {
     member.offer(work("remind", Class::Background), 1_000);
     member.run(1_000, |member| member.offer(call("add", member.now), 10));
     assert!((450..=550).contains(&member.completed("remind")), "{}", member.completed("remind"));
+}
+
+#[test]
+fn pause_opens_the_window_for_calls_but_not_for_background_work() {
+    let mut controller = Controller::default();
+    for (begin, end) in [(0, 5), (5, 10), (10, 1_010)] {
+        for grant in fill(&mut controller, begin, &work("import", Class::Background)) {
+            controller.finish(at(end), grant, ONE_ROW);
+        }
+    }
+    assert_eq!(controller.window.allowed_latency(Class::Call, work::LONG_TIMEOUT), 2_000_000);
+    assert_eq!(controller.window.target(Class::Background), 50_000);
 }
 
 #[test]

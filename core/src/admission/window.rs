@@ -65,7 +65,7 @@ impl Window {
 
     #[inline]
     pub(super) fn target(&self, class: Class) -> Micros {
-        raised(target_of_class(class), self.baseline.of(class))
+        raised(target_of_class(class), self.baseline.measured())
     }
 
     /// The latency of commits at which permits stop growing. While a higher baseline is suspected, that of calls may
@@ -73,7 +73,7 @@ impl Window {
     /// first round in which calls have waited.
     #[inline]
     pub(super) fn allowed_latency(&self, class: Class, timeout: u32) -> Micros {
-        let target = raised(target_of(timeout), self.baseline.of(class));
+        let target = raised(target_of(timeout), self.baseline.measured());
         let suspected = if class == Class::Background { 0 } else { self.baseline.suspected() };
         target.max((2 * suspected).min(Micros::from(timeout / 2)))
     }
