@@ -106,9 +106,11 @@ impl Baseline {
         self.mean.note_excess();
     }
 
-    /// Whether work that began at this time takes far longer than a later commit has.
-    pub(super) fn has_overtaken(&self, since: Micros, min_age: Micros) -> bool {
-        since < self.last_began && self.now - since > min_age.max(2 * self.recent)
+    /// Whether work that began at this time takes far longer than a later commit has. It then waits for something else
+    /// than the backend, such as a lock or the queries of a later part of an atomic call.
+    #[inline]
+    pub(super) fn has_overtaken(&self, since: Micros) -> bool {
+        since < self.last_began && self.now > since + TARGET_MICROS.max(2 * self.recent)
     }
 
     /// Whether recent commits take three times the baseline. A target that follows the baseline causes less.
@@ -119,6 +121,9 @@ impl Baseline {
     /// `rows` are those of calls. Background work has no demand, because it takes what is left.
     #[inline]
     pub(super) fn record(&mut self, now: Micros, latency: Micros, rows: u16) {
+        if self.has_overtaken(now - latency) {
+            return;
+        }
         let suspected = self.suspected();
         // A long drain can interrupt the rounds of a flood for a whole period.
         let is_past_excess = self.calls_exceed_until == 0 || now - latency >= self.calls_exceed_until + PERIOD;

@@ -203,8 +203,7 @@ impl Permits {
 
     /// Takes the commits that those of other queues have overtaken out of the member's window.
     pub(super) fn release_stuck_rows(&mut self, window: &mut Window) {
-        let stuck =
-            self.grants.iter_mut().flatten().take_while(|it| window.baseline.has_overtaken(it.since, TARGET_MICROS));
+        let stuck = self.grants.iter_mut().flatten().take_while(|it| window.baseline.has_overtaken(it.since));
         let rows: u32 = stuck.map(|counted| u32::from(take(&mut counted.rows))).sum();
         self.set_rows_in_flight(self.rows_in_flight - rows, window);
     }

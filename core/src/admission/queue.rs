@@ -197,6 +197,7 @@ impl<T> Queue<T> {
             self.served = now;
         }
         self.last_delay = Some(now);
+        self.round.behind = self.round.behind.max(waiter.behind);
         self.waiters.insert(number, waiter);
     }
 
@@ -347,10 +348,13 @@ impl<T> Queue<T> {
             return;
         }
         let long_target = target.max(TARGET_MICROS);
-        let is_outdated = !self.is_read && now - length < window.baseline.opens_until;
-        if length <= MAX_ROUND_TARGETS * long_target && !is_outdated && self.round.was_limited(now) {
+        let was_limited = self.round.was_limited(now);
+        // A wrong suspicion raises the latency and thus itself, so it must not postpone its test twice.
+        let is_outdated = !self.is_read && now - length < window.baseline.opens_until && !self.round.is_postponed;
+        if length <= MAX_ROUND_TARGETS * long_target && !is_outdated && was_limited {
             let is_burst = self.round.has_caught_up(self.waiting());
-            if self.class != Class::Background && self.delays_commits() && !is_burst {
+            let waits_for_backend = self.delays_commits() && !window.baseline.has_overtaken(now - latency);
+            if self.class != Class::Background && waits_for_backend && !is_burst {
                 window.baseline.note_excess();
             }
             // The first round of reads may have ended while their permits were still growing.
@@ -360,7 +364,7 @@ impl<T> Queue<T> {
             }
             self.saturated_until = now + 2 * length;
         }
-        self.round = Round::begin(now, self.waiting());
+        self.round = Round::begin(now, self.waiting(), is_outdated && was_limited);
     }
 
     fn decide_overload(&mut self, now: Micros, latency: Micros, shed: &mut VecDeque<T>) {

@@ -18,9 +18,10 @@ const MIN_WAIT_DIVISOR: Micros = 5;
 /// round could not end by then.
 const OVERLOAD_LIFETIME: Micros = 2_500_000;
 
-/// The part of a round for which a saturated queue has waiters, in percent. One that sheds has them less often.
+/// The part of a round for which a saturated queue has waiters, in percent. It has them less often if its excess is
+/// shed, or waits in the mailbox of a hot grain.
 const WAITING_PERCENT: Micros = 90;
-const WAITING_PERCENT_WHEN_SHEDDING: Micros = 30;
+const WAITING_PERCENT_WITH_EXCESS: Micros = 30;
 
 #[derive(Debug, Default)]
 pub(super) struct Round {
@@ -33,6 +34,10 @@ pub(super) struct Round {
     pub(super) slow: i64,
     pub(super) admitted: u64,
     pub(super) shed: u64,
+    /// The most messages that have waited in a mailbox behind one of its waiters.
+    pub(super) behind: usize,
+    /// The previous round would have counted, but a suspicion was opening the window.
+    pub(super) is_postponed: bool,
 }
 
 /// How an overloaded queue limits its waiters.
@@ -47,8 +52,8 @@ pub(super) struct Overload {
 }
 
 impl Round {
-    pub(super) fn begin(now: Micros, waiters: usize) -> Self {
-        Self { began: Some(now), waiters_at_start: waiters, ..Self::default() }
+    pub(super) fn begin(now: Micros, waiters: usize, is_postponed: bool) -> Self {
+        Self { began: Some(now), waiters_at_start: waiters, is_postponed, ..Self::default() }
     }
 
     /// 0 before it has begun.
@@ -62,7 +67,8 @@ impl Round {
 
     /// Whether the backend has limited the queue so far.
     pub(super) fn was_limited(&self, now: Micros) -> bool {
-        let percent = if self.has_shed() { WAITING_PERCENT_WHEN_SHEDDING } else { WAITING_PERCENT };
+        let has_excess = self.has_shed() || self.behind as u64 > self.admitted;
+        let percent = if has_excess { WAITING_PERCENT_WITH_EXCESS } else { WAITING_PERCENT };
         self.has_begun() && self.slow > 0 && 100 * self.waited >= percent * self.length(now)
     }
 

@@ -388,6 +388,56 @@ fn pause_opens_the_window_for_calls_but_not_for_background_work() {
 }
 
 #[test]
+fn work_that_is_slow_for_its_own_reasons_says_nothing_about_the_backend() {
+    let mut controller = Controller::default();
+    let mut slow = VecDeque::new();
+    for now in (0..10_000).step_by(10) {
+        while let Some((_, grant)) = slow.pop_front_if(|(end, _)| *end <= now) {
+            controller.finish(at(now), grant, ONE_ROW);
+        }
+        if let Decision::Granted(grant) = controller.request(at(now), &call("audit", now), 0, "audit") {
+            slow.push_back((now + 1_500, grant));
+        }
+        slow.extend(from_fn(|| controller.poll(at(now))).filter_map(|(_, grant)| Some((now + 1_500, grant?))));
+        let fast = controller.force(at(now), &call("add", now));
+        controller.finish(at(now + 2), fast, ONE_ROW);
+        assert!(!controller.window.baseline.calls_exceed_capacity(), "at {now} ms");
+        assert_eq!(controller.window.baseline.highest(), 2_000, "at {now} ms");
+    }
+}
+
+/// Its calls wait in its mailbox, and it has no waiter while it reads their keys.
+#[test]
+fn flood_of_a_hot_grain_is_shed() {
+    let mut member = Member::default();
+    member.run(500, |member| {
+        let is_reading = member.now % 500 < 150;
+        while !is_reading && member.report().queues.iter().all(|queue| queue.waiting == 0) {
+            let oldest = call("add", member.now.saturating_sub(2_000));
+            match member.controller.request(at(member.now), &oldest, 1_000, "add") {
+                Decision::Granted(grant) => member.backend.push_back(("add", grant)),
+                Decision::Queued(_) => {}
+                Decision::Shed => return member.shed += 1,
+            }
+        }
+    });
+    assert!(member.shed > 0);
+}
+
+#[test]
+fn suspicion_that_keeps_rising_does_not_prevent_shedding() {
+    let mut member = Member::default();
+    // The first commit after this pause makes a slow backend the suspect.
+    member.offer(call("add", 0), 10);
+    member.now = 400;
+    member.run(500, |member| {
+        member.offer(call("add", member.now), 10);
+        member.controller.window.baseline.opens_until = Micros::MAX;
+    });
+    assert!(member.shed > 0);
+}
+
+#[test]
 fn backlog_leaves_room_for_calls_and_other_methods() {
     let mut member = Member::default();
     member.offer(work("remind", Class::Background), 1_000);
