@@ -424,17 +424,28 @@ fn flood_of_a_hot_grain_is_shed() {
     assert!(member.shed > 0);
 }
 
+/// The backend completes a commit in each 10 ms, and answers 400 ms later.
 #[test]
 fn suspicion_that_keeps_rising_does_not_prevent_shedding() {
-    let mut member = Member::default();
-    // The first commit after this pause makes a slow backend the suspect.
-    member.offer(call("add", 0), 10);
-    member.now = 400;
-    member.run(500, |member| {
-        member.offer(call("add", member.now), 10);
-        member.controller.window.baseline.opens_until = Micros::MAX;
-    });
-    assert!(member.shed > 0);
+    let mut controller = Controller::default();
+    let mut in_flight = VecDeque::new();
+    let mut free_at = 0;
+    for now in (0..8_000).step_by(2) {
+        controller.window.baseline.opens_until = Micros::MAX;
+        while let Some((_, grant)) = in_flight.pop_front_if(|(end, _)| *end <= now) {
+            controller.finish(at(now), grant, ONE_ROW);
+        }
+        let granted = match controller.request(at(now), &call("add", now), 0, "add") {
+            Decision::Granted(grant) => Some(grant),
+            Decision::Queued(_) => None,
+            Decision::Shed => return,
+        };
+        for grant in from_fn(|| controller.poll(at(now))).filter_map(|(_, grant)| grant).chain(granted) {
+            free_at = free_at.max(now) + 10;
+            in_flight.push_back((free_at + 400, grant));
+        }
+    }
+    panic!("no call was shed");
 }
 
 #[test]
