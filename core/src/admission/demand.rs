@@ -38,6 +38,8 @@ pub(super) struct MeanLatency {
     /// Two estimates in rows per microsecond. The higher one follows a load that has just begun, but also each burst.
     higher_demand: f32,
     lower_demand: f32,
+    /// The weight of the samples in the lower one. It is below 1 on a member whose load has just begun.
+    weight: f32,
     /// The time since the last interval with a low and steady latency, and the rows that were written in it.
     slow_time: f32,
     written: f32,
@@ -79,6 +81,7 @@ impl MeanLatency {
         self.lowest = 0;
         self.higher_demand = 0.0;
         self.lower_demand = 0.0;
+        self.weight = 0.0;
     }
 
     #[cold]
@@ -88,7 +91,8 @@ impl MeanLatency {
         self.written += interval.rows as f32;
         self.slow_time += (now - interval.began) as f32;
         let throughput = self.written / self.slow_time;
-        let has_fallen = (COLLAPSED * self.lower_demand..self.higher_demand).contains(&throughput);
+        let has_collapsed = throughput * self.weight < COLLAPSED * self.lower_demand;
+        let has_fallen = throughput < self.higher_demand && !has_collapsed;
         self.lowest = if has_fallen { self.last } else { self.lowest.min(self.last) };
         // The first commits of a flood are still fast. But their latency rises, and their throughput is no demand.
         let is_rising = previous > 0 && self.last > previous * 5 / 4 + MIN_RISE;
@@ -100,6 +104,7 @@ impl MeanLatency {
             self.higher_demand =
                 average(self.higher_demand, SHORT_AVERAGE).max(average(self.higher_demand, LONG_AVERAGE));
             self.lower_demand = average(self.lower_demand, LONG_AVERAGE);
+            self.weight = 1.0 + (self.weight - 1.0) * libm::expf(-self.slow_time / LONG_AVERAGE);
             self.slow_time = 0.0;
             self.written = 0.0;
         } else if self.has_load_risen() {

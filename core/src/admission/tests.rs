@@ -424,13 +424,13 @@ fn flood_of_a_hot_grain_is_shed() {
     assert!(member.shed > 0);
 }
 
-/// The backend completes a commit in each 10 ms, and answers 400 ms later.
+/// After 6 s, the backend has only two fifths of the capacity that the calls need.
 #[test]
 fn suspicion_that_keeps_rising_does_not_prevent_shedding() {
     let mut controller = Controller::default();
     let mut in_flight = VecDeque::new();
     let mut free_at = 0;
-    for now in (0..8_000).step_by(2) {
+    for now in (0..16_000).step_by(4) {
         controller.window.baseline.opens_until = Micros::MAX;
         while let Some((_, grant)) = in_flight.pop_front_if(|(end, _)| *end <= now) {
             controller.finish(at(now), grant, ONE_ROW);
@@ -441,11 +441,23 @@ fn suspicion_that_keeps_rising_does_not_prevent_shedding() {
             Decision::Shed => return,
         };
         for grant in from_fn(|| controller.poll(at(now))).filter_map(|(_, grant)| grant).chain(granted) {
-            free_at = free_at.max(now) + 10;
-            in_flight.push_back((free_at + 400, grant));
+            free_at = free_at.max(now) + if now < 6_000 { 2 } else { 10 };
+            in_flight.push_back((free_at, grant));
         }
     }
     panic!("no call was shed");
+}
+
+#[test]
+fn loss_of_capacity_on_a_new_member_is_not_suspected_to_be_slow() {
+    let mut mean = demand::MeanLatency::default();
+    for now in 1..=1_000 {
+        mean.record(1_000 * now, 2_000, 1, 2_000);
+    }
+    for now in (1_010..4_000).step_by(10) {
+        mean.record(1_000 * now, 600_000, 1, 2_000);
+    }
+    assert_eq!(mean.lowest, 0);
 }
 
 #[test]
