@@ -376,7 +376,7 @@ fn flood_of_calls_leaves_half_to_background_work() {
 }
 
 #[test]
-fn pause_opens_the_window_for_calls_but_not_for_background_work() {
+fn pause_raises_only_the_target_of_calls() {
     let mut controller = Controller::default();
     for (begin, end) in [(0, 5), (5, 10), (10, 1_010)] {
         for grant in fill(&mut controller, begin, &work("import", Class::Background)) {
@@ -388,7 +388,7 @@ fn pause_opens_the_window_for_calls_but_not_for_background_work() {
 }
 
 #[test]
-fn work_that_is_slow_for_its_own_reasons_says_nothing_about_the_backend() {
+fn overtaken_commits_are_no_latency_samples() {
     let mut controller = Controller::default();
     let mut slow = VecDeque::new();
     for now in (0..10_000).step_by(10) {
@@ -449,7 +449,7 @@ fn suspicion_that_keeps_rising_does_not_prevent_shedding() {
 }
 
 #[test]
-fn loss_of_capacity_on_a_new_member_is_not_suspected_to_be_slow() {
+fn new_member_recognizes_a_loss_of_capacity() {
     let mut mean = demand::MeanLatency::default();
     for now in 1..=1_000 {
         mean.record(1_000 * now, 2_000, 1, 2_000);
