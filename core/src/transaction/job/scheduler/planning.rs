@@ -81,6 +81,7 @@ impl Scheduler {
         let now = micros(now);
         let jobs = limits.jobs;
         self.observe(limits, me, now);
+        self.queues.values_mut().for_each(|queue| queue.end_round(now));
 
         let (openings, next_opening) = self.plan_openings(jobs, now);
         let (notes, next_note) = self.plan_notes(jobs, now);
@@ -147,6 +148,7 @@ impl Scheduler {
             let Some((queue, row)) = self.queues.get_mut(&id).zip(jobs.backlog.queues.get(&id)) else { continue };
             if count > 0 {
                 queue.last_opening = self.sequence;
+                queue.opening_since = Some(now);
             }
             openings.push(Opening {
                 queue: id,

@@ -9,8 +9,10 @@ use super::ranking::{Place, Rank};
 use crate::transaction::job::backlog::QueueId;
 use crate::transaction::job::message::JobId;
 
-/// The period over which the throughput of a queue is counted. Opening a job should take less.
-const THROUGHPUT_PERIOD: Micros = 100_000;
+/// The throughput of a queue is counted over this many rounds. A job may wait for one round, and is opened by the next.
+/// The third lets the throughput grow.
+const THROUGHPUT_ROUNDS: Micros = 3;
+const MIN_THROUGHPUT_PERIOD: Micros = 100_000;
 
 #[derive(Debug)]
 pub(super) struct Queue {
@@ -26,6 +28,8 @@ pub(super) struct Queue {
     /// The sequence numbers of its last grant, and of its last opening.
     pub(super) last_grant: u64,
     pub(super) last_opening: u64,
+    /// When that opening was planned, until its round has ended.
+    pub(super) opening_since: Option<Micros>,
     pub(super) place: Place,
     throughput: Throughput,
 }
@@ -52,7 +56,9 @@ pub(super) struct Attempt {
 /// The numbers of new jobs that have begun a step or a wait, in the current period and in the one before.
 #[derive(Debug, Default)]
 struct Throughput {
-    period: u64,
+    began: Micros,
+    /// The duration of the last round that has opened jobs of the queue.
+    round: Micros,
     current: usize,
     previous: usize,
 }
@@ -68,6 +74,7 @@ impl Queue {
             used: 0,
             last_grant: 0,
             last_opening: 0,
+            opening_since: None,
             place: Place::None,
             throughput: Throughput::default(),
         }
@@ -96,7 +103,14 @@ impl Queue {
         }
     }
 
-    /// An estimate of the jobs that it starts during one round.
+    /// Measures the round that has just ended, if it has opened some of its jobs.
+    pub(super) const fn end_round(&mut self, now: Micros) {
+        if let Some(since) = self.opening_since.take() {
+            self.throughput.round = now.saturating_sub(since);
+        }
+    }
+
+    /// An estimate of the jobs that it starts until further ones can be open.
     pub(super) fn recent_jobs(&self, now: Micros) -> usize {
         self.throughput.recent(now)
     }
@@ -151,19 +165,22 @@ impl Attempt {
 
 impl Throughput {
     fn add(&mut self, now: Micros) {
-        let period = now / THROUGHPUT_PERIOD;
-        if period != self.period {
-            let previous = if period == self.period + 1 { self.current } else { 0 };
-            *self = Self { period, current: 0, previous };
+        if self.periods_until(now) != Some(0) {
+            *self = Self { began: now, current: 0, previous: self.recent(now), ..*self };
         }
         self.current += 1;
     }
 
     fn recent(&self, now: Micros) -> usize {
-        match (now / THROUGHPUT_PERIOD).checked_sub(self.period) {
+        match self.periods_until(now) {
             Some(0) => self.current.max(self.previous),
             Some(1) => self.current,
             _ => 0,
         }
+    }
+
+    /// `None` if the wall clock has jumped back.
+    fn periods_until(&self, now: Micros) -> Option<u64> {
+        Some(now.checked_sub(self.began)? / self.round.saturating_mul(THROUGHPUT_ROUNDS).max(MIN_THROUGHPUT_PERIOD))
     }
 }

@@ -192,6 +192,17 @@ fn coarse_timer_neither_exceeds_a_rate_nor_slows_it() {
     }
 }
 
+/// Each tick is one round.
+#[test]
+fn slow_rounds_do_not_limit_a_queue() {
+    let mut grain = Grain::new(concurrency(20));
+    grain.enqueue("a", 1_000, MILLISECOND);
+    grain.run(10 * SECOND, SECOND);
+    let before = grain.count("a");
+    grain.run(10 * SECOND, SECOND);
+    assert_eq!(grain.count("a") - before, 10 * 20);
+}
+
 #[test]
 fn slower_of_two_rates_sets_the_pace() {
     let mut grain = Grain::new(Limit::NONE.with_rate(4, 2 * SECOND).with_rate(10, SECOND));
