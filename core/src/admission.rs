@@ -221,11 +221,11 @@ impl<T> Admission<T> {
     /// Returns a permit.
     pub fn finish(&mut self, now: Timestamp, grant: Grant, outcome: WorkOutcome) {
         let now = self.advance(now);
-        let mut shed = VecDeque::new();
-        self.update(now, grant.queue, |queue, window| queue.finish(now, grant, outcome, window, &mut shed));
-        if !shed.is_empty() {
-            self.shed.append(&mut shed);
-            self.forget_if_served(grant.queue);
+        let Some(queue) = self.queues.get_mut(&grant.queue) else { return };
+        if queue.finish(now, grant, outcome, &mut self.window) {
+            self.record_slow_success(now, grant);
+        } else if queue.is_limited {
+            self.update(now, grant.queue, |_, _| ());
         }
     }
 
@@ -325,6 +325,16 @@ impl<T> Admission<T> {
             let all = self.queues.values_mut().map(|queue| &mut queue.permits);
             let permits = all.map(|permits| permits.set_drains(permits.has_committed)).sum();
             self.window.baseline.begin_short_drain(permits);
+        }
+    }
+
+    #[cold]
+    fn record_slow_success(&mut self, now: Micros, grant: Grant) {
+        let mut shed = VecDeque::new();
+        self.update(now, grant.queue, |queue, window| queue.record_slow_success(now, grant, window, &mut shed));
+        if !shed.is_empty() {
+            self.shed.append(&mut shed);
+            self.forget_if_served(grant.queue);
         }
     }
 

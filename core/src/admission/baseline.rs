@@ -13,6 +13,7 @@
 //!
 //! Background work follows no suspicion. Its own large batches would cause the next jump, and raise its target again.
 
+use core::mem::replace;
 use core::time::Duration;
 
 use super::demand::MeanLatency;
@@ -36,6 +37,8 @@ const RECENT_DIVISOR: Micros = 16;
 pub(super) struct Baseline {
     latency: Latency,
     mean: MeanLatency,
+    /// The baseline that these two suggest.
+    pub(super) suspected: Micros,
     /// A new suspicion needs a round trip to open the window. A round that began before this says nothing about it.
     pub(super) opens_until: Micros,
     /// About the highest latency among the last commits.
@@ -45,6 +48,8 @@ pub(super) struct Baseline {
     /// The lowest latencies of the current period, and of the last one that had a commit.
     current: Option<Micros>,
     previous: Option<Micros>,
+    /// The lower of the two, or 0 before the first commit.
+    pub(super) measured: Micros,
     end_of_period: Micros,
     /// The time of the latest input.
     now: Micros,
@@ -75,23 +80,9 @@ impl Baseline {
         }
     }
 
-    #[inline]
-    pub(super) fn measured(&self) -> Micros {
-        match (self.current, self.previous) {
-            (Some(current), Some(previous)) => current.min(previous),
-            (current, previous) => current.or(previous).unwrap_or_default(),
-        }
-    }
-
-    /// The suspected baseline. The mean gets a margin, because it lags behind a latency that is still growing.
-    #[inline]
-    pub(super) fn suspected(&self) -> Micros {
-        self.latency.lowest.max(self.mean.lowest * 3 / 2)
-    }
-
     /// The highest of the estimates.
     pub(super) fn highest(&self) -> Micros {
-        self.measured().max(self.latency.lowest).max(self.mean.lowest)
+        self.measured.max(self.latency.lowest).max(self.mean.lowest)
     }
 
     #[inline]
@@ -104,6 +95,7 @@ impl Baseline {
         self.calls_exceed_until = self.now + PERIOD * 5 / 4;
         self.latency.lowest = 0;
         self.mean.note_excess();
+        self.suspected = 0;
     }
 
     /// Whether work that began at this time takes far longer than a later commit has. It then waits for something else
@@ -124,7 +116,6 @@ impl Baseline {
         if self.has_overtaken(now - latency) {
             return;
         }
-        let suspected = self.suspected();
         // A long drain can interrupt the rounds of a flood for a whole period.
         let is_past_excess = self.calls_exceed_until == 0 || now - latency >= self.calls_exceed_until + PERIOD;
         self.latency.record(now, latency, is_past_excess);
@@ -136,7 +127,7 @@ impl Baseline {
                 self.drain.until = self.drain.until.min(now);
             }
         } else {
-            self.mean.record(now, latency, rows, self.measured());
+            self.mean.record(now, latency, rows, self.measured);
         }
         if !is_past_excess {
             self.mean.note_excess();
@@ -144,13 +135,18 @@ impl Baseline {
         if self.mean.has_load_risen() {
             self.latency.lowest = 0;
         }
-        if self.suspected() <= TARGET_MICROS / 2 {
+        // The mean gets a margin, because it lags behind a latency that is still growing.
+        let earlier = replace(&mut self.suspected, self.latency.lowest.max(self.mean.lowest * 3 / 2));
+        if self.suspected <= TARGET_MICROS / 2 {
             self.opens_until = 0;
-        } else if self.suspected() > 2 * suspected {
+        } else if self.suspected > 2 * earlier {
             self.opens_until = now + latency.min(TARGET_MICROS);
         }
         self.recent = latency.max(self.recent - self.recent / RECENT_DIVISOR);
-        self.current = Some(self.current.map_or(latency, |lowest| lowest.min(latency)));
+        if self.current.is_none_or(|lowest| latency < lowest) {
+            self.current = Some(latency);
+            self.measured = self.previous.map_or(latency, |previous| previous.min(latency));
+        }
     }
 
     /// Returns whether the period has ended.
@@ -166,6 +162,7 @@ impl Baseline {
         let is_reliable = !has_backlog || self.drain.has_emptied && self.now - self.drain.began < PERIOD * 3 / 2;
         let kept = self.previous.filter(|_| !is_reliable || self.current.is_none());
         self.previous = self.current.take().into_iter().chain(kept).min();
+        self.measured = self.previous.unwrap_or_default();
     }
 
     /// It ends before the next period, or the rounds of its queues would never continue.
@@ -213,6 +210,6 @@ impl Baseline {
     /// Whether the permits from before the drain should have returned. They wait for a lock or for slow SQL then,
     /// and not in the queue of the backend.
     fn is_drain_stuck(&self) -> bool {
-        !self.drain.has_emptied && self.now - self.drain.began > self.recent.min(MAX_QUEUEING + self.measured())
+        !self.drain.has_emptied && self.now - self.drain.began > self.recent.min(MAX_QUEUEING + self.measured)
     }
 }

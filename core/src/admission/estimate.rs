@@ -45,6 +45,10 @@ impl Throughput {
         self.rate += returned / period as f32;
     }
 
+    pub(super) const fn is_positive(&self) -> bool {
+        self.rate > 0.0
+    }
+
     /// Skips the time since the last record.
     pub(super) const fn hold(&mut self, now: Micros) {
         self.decayed = now;

@@ -87,7 +87,8 @@ impl Permits {
             let floor = if self.class == Class::Call { FLOOR.max(window.connections) } else { FLOOR };
             return self.in_flight < floor || in_flight < own + FLOOR as f32 * TARGET_MICROS as f32 / period as f32;
         }
-        let part = if self.class == Class::Background { window.target(self.class) as f32 / period as f32 } else { 1.0 };
+        let part =
+            if self.class == Class::Background { window.background_target() as f32 / period as f32 } else { 1.0 };
         let is_guaranteed = in_flight <= own * part / 2.0;
         is_guaranteed || in_flight < floor_for(period) + 2.0 * own && window.has_room(now, self.class)
     }
@@ -104,7 +105,7 @@ impl Permits {
     /// Raises a target for the baseline.
     #[inline]
     pub(super) fn target(&self, wanted: Micros, is_read: bool, window: &Window) -> Micros {
-        raised(wanted, if is_read { self.reads.lowest } else { window.baseline.measured() })
+        raised(wanted, if is_read { self.reads.lowest } else { window.baseline.measured })
     }
 
     /// The latency at which its permits stop growing.
@@ -157,7 +158,7 @@ impl Permits {
     #[inline]
     pub(super) fn finish(&mut self, now: Micros, grant: Grant, outcome: WorkOutcome, window: &mut Window) {
         let latency = grant.latency(now);
-        let is_draining = self.class == Class::Call && self.drain_has_room(now, window).is_some();
+        let is_draining = self.drain_has_room(now, window).is_some();
         self.uncount(grant.number, window);
         self.uncount_overtaken(now, grant, outcome, window);
         match outcome {
@@ -169,7 +170,7 @@ impl Permits {
             WorkOutcome::Succeeded { rows } => {
                 let samples = if replace(&mut self.has_committed, true) { ROW_SAMPLES } else { 1.0 };
                 self.mean_rows += (f32::from(rows.max(1)) - self.mean_rows) / samples;
-                window.baseline.record(now, latency, if self.class == Class::Background { 0 } else { rows });
+                window.record_commit(now, self.class, latency, rows);
             }
             WorkOutcome::Other if !self.has_committed => self.mean_rows = 1.0,
             WorkOutcome::Other => {}
@@ -180,10 +181,11 @@ impl Permits {
             self.throughput.hold(now);
             return window.hold(now);
         }
-        let earned = self.earned(latency as f32, grant, outcome, window);
-        self.throughput.record(now, self.allowed_latency(LONG_TIMEOUT, grant.is_read, window), earned);
+        let period = self.allowed_latency(LONG_TIMEOUT, grant.is_read, window);
+        let earned = self.earned(latency as f32, period as f32, grant, outcome, window);
+        self.throughput.record(now, period, earned);
         if !grant.is_read {
-            window.record(now, latency, earned * self.mean_rows);
+            window.record_earned(now, latency, earned * self.mean_rows);
         }
     }
 
@@ -218,7 +220,7 @@ impl Permits {
 
     /// The fraction of a permit that the return of one adds to the throughput.
     #[inline]
-    fn earned(&self, latency: f32, grant: Grant, outcome: WorkOutcome, window: &Window) -> f32 {
+    fn earned(&self, latency: f32, period: f32, grant: Grant, outcome: WorkOutcome, window: &Window) -> f32 {
         // A query that was cancelled may still occupy its connection.
         if outcome == WorkOutcome::Other && grant.is_read && self.class == Class::Call {
             return 0.0;
@@ -226,8 +228,7 @@ impl Permits {
         let target = self.allowed_latency(grant.timeout, grant.is_read, window) as f32;
         // The second factor is for a backend that completes the whole window in one batch. Without it, the window
         // would grow at any latency.
-        let earned =
-            (target / self.allowed_latency(LONG_TIMEOUT, grant.is_read, window) as f32 * (target / latency)).min(1.0);
+        let earned = (target / period * (target / latency)).min(1.0);
         if outcome != WorkOutcome::Other && !grant.is_read {
             return earned;
         }

@@ -20,7 +20,7 @@ use super::waiters::{Next, Waiter, Waiters};
 use super::window::{Window, target_of, timeout_of};
 use super::work::{Class, Deadline, Grant, MethodId, Micros, QueueId, TARGET_MICROS, Work, WorkOutcome};
 
-/// A queue that has waited for this long gets a permit even if the window is full.
+/// A queue gets a permit even if the window is full, at the latest when it has waited for this long.
 pub const PROBE_INTERVAL: Duration = Duration::from_micros(PROBE_MICROS);
 const PROBE_MICROS: Micros = 250_000;
 
@@ -179,7 +179,9 @@ impl<T> Queue<T> {
     /// `None` if this queue may not have the next permit.
     pub(super) fn rank(&mut self, now: Micros, window: &mut Window) -> Option<Rank> {
         self.advance(now);
-        let needs_probe = now - self.served >= PROBE_MICROS && self.permits.drain_has_room(now, window).is_none();
+        // Calls with a short timeout need earlier probes. Those would add to an overload, though.
+        let interval = if self.is_congested(now) { PROBE_MICROS } else { target_of(self.timeout) / 2 };
+        let needs_probe = now - self.served >= interval && self.permits.drain_has_room(now, window).is_none();
         let is_eligible = needs_probe || self.has_room(now, window);
         let rows_of_class = window.held_by(self.class).rows;
         is_eligible.then_some(Rank { rows_of_class, rows_of_queue: self.permits.rows_in_flight, served: self.served })
@@ -237,28 +239,29 @@ impl<T> Queue<T> {
         sheds
     }
 
-    /// Adds the waiters that it sheds to `shed`.
+    /// Returns whether it is a slow success, which the caller has to [record](Self::record_slow_success).
     #[inline]
-    pub(super) fn finish(
-        &mut self,
-        now: Micros,
-        grant: Grant,
-        outcome: WorkOutcome,
-        window: &mut Window,
-        shed: &mut VecDeque<T>,
-    ) {
+    pub(super) fn finish(&mut self, now: Micros, grant: Grant, outcome: WorkOutcome, window: &mut Window) -> bool {
         self.permits.finish(now, grant, outcome, window);
         if outcome == WorkOutcome::Other {
-            return;
+            return false;
         }
         if self.permits.in_flight == 0 && self.waiting() == 0 {
             self.overload = None;
         }
-        if !self.permits.is_slow(now, grant, window) {
-            self.round.slow -= 1;
-            return;
-        }
-        self.round.slow += 1;
+        let is_slow = self.permits.is_slow(now, grant, window);
+        self.round.slow += if is_slow { 1 } else { -1 };
+        is_slow
+    }
+
+    /// Adds the waiters that it sheds to `shed`.
+    pub(super) fn record_slow_success(
+        &mut self,
+        now: Micros,
+        grant: Grant,
+        window: &mut Window,
+        shed: &mut VecDeque<T>,
+    ) {
         if self.is_limited {
             self.congested_until = now + CONGESTION_LIFETIME;
         }
@@ -340,7 +343,6 @@ impl<T> Queue<T> {
     }
 
     /// `latency` is that of a slow success.
-    #[cold]
     fn advance_round(&mut self, now: Micros, latency: Micros, window: &mut Window, shed: &mut VecDeque<T>) {
         let target = self.permits.target(target_of(self.timeout), self.is_read, window);
         let length = self.round.length(now);
@@ -348,7 +350,9 @@ impl<T> Queue<T> {
             return;
         }
         let long_target = target.max(TARGET_MICROS);
-        let was_limited = self.round.was_limited(now);
+        // Calls whose timeout is below the baseline wait at any capacity.
+        let fits_timeout = self.is_read || window.baseline.highest() < self.timeout.into();
+        let was_limited = fits_timeout && self.round.was_limited(now);
         // A wrong suspicion raises the latency and thus itself, so it must not postpone its test twice.
         let is_outdated = !self.is_read && now - length < window.baseline.opens_until && !self.round.is_postponed;
         if length <= MAX_ROUND_TARGETS * long_target && !is_outdated && was_limited {

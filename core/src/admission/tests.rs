@@ -376,6 +376,39 @@ fn flood_of_calls_leaves_half_to_background_work() {
 }
 
 #[test]
+fn backlog_does_not_match_a_burst_of_calls() {
+    let mut member = Member::default();
+    member.offer(work("remind", Class::Background), 1_000);
+    member.run(300, |_| {});
+    member.offer(call("add", member.now), 30);
+    member.run(10, |_| {});
+    assert_eq!(member.backend.iter().filter(|(method, _)| *method == "remind").count(), window::FLOOR as usize);
+}
+
+/// After 2 s, commits take 1.2 s. Half of the calls have a timeout of 1 s.
+#[test]
+fn calls_that_cannot_wait_for_slow_commits_are_no_overload() {
+    let mut controller = Controller::default();
+    let mut in_flight = VecDeque::new();
+    for now in (0..8_000).step_by(20) {
+        while let Some((_, grant)) = in_flight.pop_front_if(|(end, _)| *end <= now) {
+            controller.finish(at(now), grant, ONE_ROW);
+        }
+        let urgent = Work { deadline: Some(Deadline::new(at(now), at(now + 1_000))), ..call("urgent", now) };
+        let mut granted = Vec::new();
+        for work in [call("add", now), urgent] {
+            if let Decision::Granted(grant) = controller.request(at(now), &work, 0, work.method) {
+                granted.push(grant);
+            }
+        }
+        granted.extend(from_fn(|| controller.poll(at(now))).filter_map(|(_, grant)| grant));
+        let latency = if now < 2_000 { 10 } else { 1_200 };
+        in_flight.extend(granted.into_iter().map(|grant| (now + latency, grant)));
+        assert!(!controller.window.baseline.calls_exceed_capacity(), "at {now} ms");
+    }
+}
+
+#[test]
 fn pause_raises_only_the_target_of_calls() {
     let mut controller = Controller::default();
     for (begin, end) in [(0, 5), (5, 10), (10, 1_010)] {
@@ -384,7 +417,7 @@ fn pause_raises_only_the_target_of_calls() {
         }
     }
     assert_eq!(controller.window.allowed_latency(Class::Call, work::LONG_TIMEOUT), 2_000_000);
-    assert_eq!(controller.window.target(Class::Background), 50_000);
+    assert_eq!(controller.window.background_target(), 50_000);
 }
 
 #[test]
@@ -567,7 +600,7 @@ fn suspicion_after(intervals: impl IntoIterator<Item = (u64, u64)>) -> u64 {
             baseline.record(now, latency * 1_000, 1);
         }
     }
-    baseline.suspected() / 1_000
+    baseline.suspected / 1_000
 }
 
 #[test]
@@ -612,6 +645,15 @@ fn change_in_memory_passes_stalled_commits() {
     let (_, probe) = controller.poll(at(550)).unwrap();
     controller.finish(at(550), probe.unwrap(), WorkOutcome::Other);
     assert_eq!(controller.limited(), 0);
+}
+
+#[test]
+fn calls_with_a_short_timeout_get_earlier_probes() {
+    let urgent = Work { deadline: Some(Deadline::new(at(0), at(1_000))), ..call("visit", 0) };
+    let mut controller = Controller::default();
+    fill(&mut controller, 0, &urgent);
+    controller.request(at(0), &urgent, 0, "probe");
+    assert_eq!([124, 125].map(|now| controller.poll(at(now)).is_some()), [false, true]);
 }
 
 #[test]

@@ -19,6 +19,9 @@ const MAX_TARGET: Micros = 2_500_000;
 /// The rows of an idle member, and the permits of an idle queue.
 pub(super) const FLOOR: u32 = 16;
 
+/// The time over which the rows of calls are compared with those of background work.
+const SHARE_PERIOD: Micros = 1_000_000;
+
 /// The window doubles with each round trip. A call whose timeout is shorter than this many cannot wait for that.
 const RAMP_UP_ROUND_TRIPS: Micros = 40;
 
@@ -33,6 +36,8 @@ pub(super) struct Window {
     /// Both count the rows of all classes, each over its own allowed latency.
     for_calls: Throughput,
     for_background: Throughput,
+    /// The rows of calls, less those of background work.
+    lead_of_calls: Throughput,
     calls: Held,
     activations: Held,
     background: Held,
@@ -57,15 +62,23 @@ impl Window {
     pub(super) fn has_room(&self, now: Micros, class: Class) -> bool {
         let held = (self.calls.rows + self.activations.rows + self.background.rows) as f32;
         let is_within_share = || {
-            self.background.rows < self.calls.rows.max(FLOOR)
-                || held < self.for_background.returned_in(now, self.target(Class::Background))
+            let period = self.background_target();
+            self.background.rows < self.share_of_background()
+                || held < floor_for(period) + self.for_background.returned_in(now, period)
         };
         held < self.size(now) && (class != Class::Background || is_within_share())
     }
 
+    /// The rows that background work may hold at any latency. It matches those of calls only while it writes less than
+    /// they do. Otherwise it would lengthen the backend's queue, calls would hold more rows, and so on.
+    fn share_of_background(&self) -> u32 {
+        if self.lead_of_calls.is_positive() { self.calls.rows.max(FLOOR) } else { FLOOR }
+    }
+
+    /// It is at least three times the baseline, because such work often reads before it commits.
     #[inline]
-    pub(super) fn target(&self, class: Class) -> Micros {
-        raised(target_of_class(class), self.baseline.measured())
+    pub(super) fn background_target(&self) -> Micros {
+        (3 * self.baseline.measured).clamp(BACKGROUND_TARGET, MAX_TARGET)
     }
 
     /// The latency of commits at which permits stop growing. While a higher baseline is suspected, that of calls may
@@ -73,8 +86,8 @@ impl Window {
     /// first round in which calls have waited.
     #[inline]
     pub(super) fn allowed_latency(&self, class: Class, timeout: u32) -> Micros {
-        let target = raised(target_of(timeout), self.baseline.measured());
-        let suspected = if class == Class::Background { 0 } else { self.baseline.suspected() };
+        let target = raised(target_of(timeout), self.baseline.measured);
+        let suspected = if class == Class::Background { 0 } else { self.baseline.suspected };
         target.max((2 * suspected).min(Micros::from(timeout / 2)))
     }
 
@@ -92,16 +105,25 @@ impl Window {
         deadline.timeout() < RAMP_UP_ROUND_TRIPS * self.baseline.highest()
     }
 
-    /// Keeps the window of calls as it is, instead of recording the return of a permit.
+    /// Keeps the window as it is, instead of recording the return of a permit.
     pub(super) const fn hold(&mut self, now: Micros) {
         self.for_calls.hold(now);
+        self.for_background.hold(now);
+    }
+
+    /// Records a successful commit.
+    #[inline]
+    pub(super) fn record_commit(&mut self, now: Micros, class: Class, latency: Micros, rows: u16) {
+        let is_background = class == Class::Background;
+        self.baseline.record(now, latency, if is_background { 0 } else { rows });
+        self.lead_of_calls.record(now, SHARE_PERIOD, if is_background { -f32::from(rows) } else { rows.into() });
     }
 
     /// Records the rows that the return of a permit has earned.
     #[inline]
-    pub(super) fn record(&mut self, now: Micros, latency: Micros, rows: f32) {
+    pub(super) fn record_earned(&mut self, now: Micros, latency: Micros, rows: f32) {
         self.for_calls.record(now, self.allowed_latency(Class::Call, LONG_TIMEOUT), rows);
-        let target = self.target(Class::Background);
+        let target = self.background_target();
         self.for_background.record(now, target, rows * (target as f32 / latency as f32).min(1.0));
     }
 }

@@ -224,10 +224,8 @@ impl Participant<'_> {
         };
 
         let mode = call.mode();
-        // The first part holds the permit of the whole call. The others are taken to write as much, and each stores the
-        // key.
-        let rows_of_part = write.as_deref().map_or(0, rows_of).max(1) + usize::from(call.has_key());
-        let rows = rows_of_part * (1 + call.later_parts.len());
+        // The first part holds the permit of the whole call. The others are taken to write as much.
+        let rows = write.as_deref().map_or(0, rows_of).max(1) * (1 + call.later_parts.len());
         call.results.push(result.data());
         let answer = Next::new(self.backend, self.pipeline, mode, message, caller).pass_on(call, write).await;
         permit.finish(matches!(answer, Ok(Ok(_))), rows);

@@ -16,7 +16,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "StarvedBacklog",
         rule: "background_progress",
         file: "core/src/admission/window.rs",
-        text: "self.background.rows < self.calls.rows.max(FLOOR)",
+        text: "self.background.rows < self.share_of_background()",
         replacement: "!$ON && $0",
     },
     // The window counts permits, whatever their commits write.
@@ -39,8 +39,8 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "SheddingRenews",
         rule: "recovery",
         file: "core/src/admission/queue.rs",
-        text: "!self.permits.is_slow(now, grant, window)",
-        replacement: "!$ON && $0",
+        text: "self.permits.is_slow(now, grant, window)",
+        replacement: "$ON || $0",
     },
     Defect {
         name: "SheddingRenews",
