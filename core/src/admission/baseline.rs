@@ -110,9 +110,15 @@ impl Baseline {
         self.recent >= 3 * self.highest()
     }
 
-    /// `rows` are those of calls. Background work has no demand, because it takes what is left.
+    /// Whether slow work that began at this time may have waited for the backend. An atomic call does so for each of
+    /// its grains, so even the commits of a long queue overtake it.
+    pub(super) fn may_have_queued(&self, since: Micros) -> bool {
+        !self.has_overtaken(since) || self.recent >= TARGET_MICROS / 2 && self.is_mostly_queueing()
+    }
+
+    /// Background work has no demand, because it takes what calls leave.
     #[inline]
-    pub(super) fn record(&mut self, now: Micros, latency: Micros, rows: u16) {
+    pub(super) fn record(&mut self, now: Micros, latency: Micros, is_call: bool) {
         if self.has_overtaken(now - latency) {
             return;
         }
@@ -127,7 +133,7 @@ impl Baseline {
                 self.drain.until = self.drain.until.min(now);
             }
         } else {
-            self.mean.record(now, latency, rows, self.measured);
+            self.mean.record(now, latency, is_call, self.measured);
         }
         if !is_past_excess {
             self.mean.note_excess();

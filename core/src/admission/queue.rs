@@ -357,7 +357,7 @@ impl<T> Queue<T> {
         let is_outdated = !self.is_read && now - length < window.baseline.opens_until && !self.round.is_postponed;
         if length <= MAX_ROUND_TARGETS * long_target && !is_outdated && was_limited {
             let is_burst = self.round.has_caught_up(self.waiting());
-            let waits_for_backend = self.delays_commits() && !window.baseline.has_overtaken(now - latency);
+            let waits_for_backend = self.delays_commits() && window.baseline.may_have_queued(now - latency);
             if self.class != Class::Background && waits_for_backend && !is_burst {
                 window.baseline.note_excess();
             }

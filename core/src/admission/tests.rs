@@ -485,10 +485,10 @@ fn suspicion_that_keeps_rising_does_not_prevent_shedding() {
 fn new_member_recognizes_a_loss_of_capacity() {
     let mut mean = demand::MeanLatency::default();
     for now in 1..=1_000 {
-        mean.record(1_000 * now, 2_000, 1, 2_000);
+        mean.record(1_000 * now, 2_000, true, 2_000);
     }
     for now in (1_010..4_000).step_by(10) {
-        mean.record(1_000 * now, 600_000, 1, 2_000);
+        mean.record(1_000 * now, 600_000, true, 2_000);
     }
     assert_eq!(mean.lowest, 0);
 }
@@ -597,7 +597,7 @@ fn suspicion_after(intervals: impl IntoIterator<Item = (u64, u64)>) -> u64 {
     for (commits, latency) in intervals {
         for _ in 0..commits {
             now += 500_000 / commits;
-            baseline.record(now, latency * 1_000, 1);
+            baseline.record(now, latency * 1_000, true);
         }
     }
     baseline.suspected / 1_000
@@ -625,6 +625,31 @@ fn flood_that_meets_a_new_member_is_no_demand() {
 fn pause_in_a_flood_is_not_suspected_to_be_slow() {
     let flood = [(200, 600), (200, 600), (1, 1_000), (200, 1_000)];
     assert_eq!(suspicion_after([(50, 100); 20].into_iter().chain(flood)), 0);
+}
+
+#[test]
+fn large_batches_of_one_caller_are_no_flood() {
+    let mut window = Window::default();
+    for now in (100..10_000).step_by(100) {
+        window.record_commit(1_000 * now, Class::Call, 10_000, 1);
+    }
+    for now in (11_000..16_000).step_by(125) {
+        window.record_commit(1_000 * now, Class::Call, 1_000_000, if now % 1_000 == 0 { 100 } else { 1 });
+    }
+    assert!(window.baseline.suspected >= 1_000_000);
+}
+
+#[test]
+fn atomic_calls_that_are_overtaken_in_a_long_queue_wait_for_the_backend() {
+    let may_have_queued = |latency: Micros| {
+        let mut baseline = baseline::Baseline::default();
+        baseline.record(10_000, 10_000, true);
+        baseline.note_excess();
+        baseline.advance(2_000_000);
+        baseline.record(2_000_000, latency, true);
+        baseline.may_have_queued(1_000_000)
+    };
+    assert_eq!([50_000, 300_000].map(may_have_queued), [false, true]);
 }
 
 #[test]

@@ -115,7 +115,7 @@ impl Window {
     #[inline]
     pub(super) fn record_commit(&mut self, now: Micros, class: Class, latency: Micros, rows: u16) {
         let is_background = class == Class::Background;
-        self.baseline.record(now, latency, if is_background { 0 } else { rows });
+        self.baseline.record(now, latency, !is_background);
         self.lead_of_calls.record(now, SHARE_PERIOD, if is_background { -f32::from(rows) } else { rows.into() });
     }
 
