@@ -18,8 +18,8 @@
 //!    queue that holds the fewest. A queue gets between half and twice the permits that its own throughput justifies.
 //!    Reads are limited by that throughput alone. Slow SQL therefore neither blocks other methods nor uses their
 //!    window.
-//! 5. **Work that is stuck does not count**, once later work has overtaken it. A queue that gets no permit admits one
-//!    probe in each [`PROBE_INTERVAL`]. So a locked row or a dead shard delays only its own grains.
+//! 5. **Work that is stuck does not count**, once later work has overtaken it. A queue that gets no permit admits at
+//!    least one probe in each [`PROBE_INTERVAL`]. So a locked row or a dead shard delays only its own grains.
 //! 6. **A call waits for as long as it can meet its deadline**, so bursts and failovers fail no call. Once a call
 //!    cannot, its queue is overloaded: it serves new calls first, keeps few of them, and sheds the others at once.
 //!
@@ -85,7 +85,7 @@ pub struct Admission<T> {
     limited: u64,
     /// The waiters that are shed, until they are polled.
     shed: VecDeque<T>,
-    /// Increases with each input. It numbers the waiters.
+    /// Increases with each update of a queue. It numbers the waiters, and the first grant of a new queue.
     sequence: u64,
     overload: Option<Period>,
 }
@@ -225,6 +225,7 @@ impl<T> Admission<T> {
         if queue.finish(now, grant, outcome, &mut self.window) {
             self.record_slow_success(now, grant);
         } else if queue.is_limited {
+            // The returned permit may have ended the limit.
             self.update(now, grant.queue, |_, _| ());
         }
     }
@@ -284,7 +285,8 @@ impl<T> Admission<T> {
         Some((waiter.notify, grant))
     }
 
-    /// The number of grains of a kind whose background work waits for a permit, or that are being activated for it.
+    /// The number of grains of a kind whose background work waits for a permit. It includes those that are being
+    /// activated for such work, or deactivated by the memory budget.
     #[must_use]
     pub fn backlog_of(&self, kind: &str) -> usize {
         self.queues.values().filter(|queue| queue.kind == kind).map(Queue::backlog).sum()

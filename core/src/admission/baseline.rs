@@ -39,7 +39,7 @@ pub(super) struct Baseline {
     mean: MeanLatency,
     /// The baseline that these two suggest.
     pub(super) suspected: Micros,
-    /// A new suspicion needs a round trip to open the window. A round that began before this says nothing about it.
+    /// A new suspicion needs a round trip to open the window. That postpones a round that began before this time.
     pub(super) opens_until: Micros,
     /// About the highest latency among the last commits.
     recent: Micros,
@@ -110,15 +110,15 @@ impl Baseline {
         self.recent >= 3 * self.highest()
     }
 
-    /// Whether slow work that began at this time may have waited for the backend. An atomic call does so for each of
-    /// its grains, so even the commits of a long queue overtake it.
+    /// Whether slow work that began at this time may have waited in the backend's queue. An atomic call waits there
+    /// several times, so other commits overtake it. That proves nothing unless these are fast.
     pub(super) fn may_have_queued(&self, since: Micros) -> bool {
-        !self.has_overtaken(since) || self.recent >= TARGET_MICROS / 2 && self.is_mostly_queueing()
+        !self.has_overtaken(since) || self.recent >= TARGET_MICROS / 2
     }
 
-    /// Background work has no demand, because it takes what calls leave.
+    /// `rows` are those of calls. Background work has no demand, because it takes what is left.
     #[inline]
-    pub(super) fn record(&mut self, now: Micros, latency: Micros, is_call: bool) {
+    pub(super) fn record(&mut self, now: Micros, latency: Micros, rows: u16) {
         if self.has_overtaken(now - latency) {
             return;
         }
@@ -133,7 +133,7 @@ impl Baseline {
                 self.drain.until = self.drain.until.min(now);
             }
         } else {
-            self.mean.record(now, latency, is_call, self.measured);
+            self.mean.record(now, latency, rows, self.measured);
         }
         if !is_past_excess {
             self.mean.note_excess();

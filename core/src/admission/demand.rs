@@ -1,5 +1,4 @@
 //! Compares the throughput of slow commits with the *demand*, which is the throughput while they were fast.
-//! Both count calls instead of rows, so that one caller who sends large batches does not look like a flood.
 //!
 //! Commits that grow slower gradually, or whose latency varies, cause no [jump](super::estimate::Latency). But they
 //! fall behind the demand, whereas a flood exceeds it. A backend that has lost capacity falls behind too, so the result
@@ -12,6 +11,9 @@ use super::work::{Micros, TARGET_MICROS};
 /// An interval has at least this many commits.
 const MIN_COMMITS: u64 = 8;
 
+/// A call counts with at most this many rows, so that one caller with large batches does not look like a flood.
+const MAX_ROWS: u16 = 4;
+
 /// The mean latency rises if it exceeds that of the previous interval by a quarter, and by this.
 const MIN_RISE: Micros = 10_000;
 
@@ -21,9 +23,9 @@ const COLLAPSED: f32 = 0.33;
 /// The load has risen if the throughput exceeds the demand by this factor.
 const RISEN: f32 = 1.25;
 
-/// A burst is no rise of the load if it has at most the demand of this many microseconds, plus this many calls.
+/// A burst is no rise of the load if it has at most the demand of this many microseconds, plus this many rows.
 const BURST_PERIOD: f32 = 1_000_000.0;
-const BURST_CALLS: f32 = 16.0;
+const BURST_ROWS: f32 = 32.0;
 
 /// The time constants of the demand, in microseconds.
 const SHORT_AVERAGE: f32 = 700_000.0;
@@ -36,14 +38,14 @@ pub(super) struct MeanLatency {
     /// The mean latency of the last interval.
     pub(super) last: Micros,
     interval: Interval,
-    /// Two estimates in calls per microsecond. The higher one follows a load that has just begun, but also each burst.
+    /// Two estimates in rows per microsecond. The higher one follows a load that has just begun, but also each burst.
     higher_demand: f32,
     lower_demand: f32,
-    /// The weight of the samples in the lower one. It is below 1 on a member whose load has just begun.
+    /// The total weight of the samples in the lower one, from 0 to 1. It corrects for the start of that estimate at 0.
     weight: f32,
-    /// The time since the last interval with a low and steady latency, and the calls that have committed in it.
+    /// The time since the last interval with a low and steady latency, and the rows that were written in it.
     slow_time: f32,
-    calls: f32,
+    written: f32,
 }
 
 /// A sample of commits. It begins and ends with one, so that it has whole batches.
@@ -51,15 +53,15 @@ pub(super) struct MeanLatency {
 struct Interval {
     began: Micros,
     commits: u64,
-    calls: u64,
+    rows: u64,
     total_latency: Micros,
 }
 
 impl MeanLatency {
     #[inline]
-    pub(super) fn record(&mut self, now: Micros, latency: Micros, is_call: bool, baseline: Micros) {
+    pub(super) fn record(&mut self, now: Micros, latency: Micros, rows: u16, baseline: Micros) {
         self.interval.commits += 1;
-        self.interval.calls += u64::from(is_call);
+        self.interval.rows += u64::from(rows.min(MAX_ROWS));
         self.interval.total_latency += latency;
         if now - self.interval.began >= TARGET_MICROS && self.interval.commits >= MIN_COMMITS {
             self.end_interval(now, baseline);
@@ -72,9 +74,9 @@ impl MeanLatency {
         self.interval = Interval { began: now, ..Interval::default() };
     }
 
-    /// Whether the slow commits have served far more than the demand. Working off a backlog does not count.
+    /// Whether the slow commits have written far more than the demand. Working off a backlog does not count.
     pub(super) fn has_load_risen(&self) -> bool {
-        self.calls > self.higher_demand * (RISEN * self.slow_time + BURST_PERIOD) + BURST_CALLS
+        self.written > self.higher_demand * (RISEN * self.slow_time + BURST_PERIOD) + BURST_ROWS
     }
 
     /// Forgets the demand, so that the throughput of a flood cannot open the window.
@@ -89,9 +91,9 @@ impl MeanLatency {
     fn end_interval(&mut self, now: Micros, baseline: Micros) {
         let interval = replace(&mut self.interval, Interval { began: now, ..Interval::default() });
         let previous = replace(&mut self.last, interval.total_latency / interval.commits);
-        self.calls += interval.calls as f32;
+        self.written += interval.rows as f32;
         self.slow_time += (now - interval.began) as f32;
-        let throughput = self.calls / self.slow_time;
+        let throughput = self.written / self.slow_time;
         let has_collapsed = throughput * self.weight < COLLAPSED * self.lower_demand;
         let has_fallen = throughput < self.higher_demand && !has_collapsed;
         self.lowest = if has_fallen { self.last } else { self.lowest.min(self.last) };
@@ -107,7 +109,7 @@ impl MeanLatency {
             self.lower_demand = average(self.lower_demand, LONG_AVERAGE);
             self.weight = 1.0 + (self.weight - 1.0) * libm::expf(-self.slow_time / LONG_AVERAGE);
             self.slow_time = 0.0;
-            self.calls = 0.0;
+            self.written = 0.0;
         } else if self.has_load_risen() {
             self.lowest = 0;
         }

@@ -73,7 +73,7 @@ impl Permits {
     }
 
     /// A queue gets the permits that its own throughput justifies. For commits it gets between half and twice as many,
-    /// depending on the room in the member's window.
+    /// depending on the room in the member's window. For background work, the lower bound follows its own target.
     #[inline]
     pub(super) fn has_room(&self, now: Micros, is_read: bool, window: &Window) -> bool {
         if let Some(has_room) = self.drain_has_room(now, window) {

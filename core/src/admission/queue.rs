@@ -49,7 +49,8 @@ pub(super) struct Queue<T> {
     class: Class,
     id: QueueId,
     pub(super) permits: Permits,
-    /// The timeout of the latest request. Loads use it, because they do not know the deadlines of their callers.
+    /// The timeout of the latest request, which sets the length of rounds and the interval of probes. Loads use it too,
+    /// because they do not know the deadlines of their callers.
     timeout: u32,
     /// Whether that request was for a read.
     is_read: bool,
@@ -350,10 +351,10 @@ impl<T> Queue<T> {
             return;
         }
         let long_target = target.max(TARGET_MICROS);
-        // Calls whose timeout is below the baseline wait at any capacity.
+        // Calls wait at any capacity if the measured or suspected baseline reaches their timeout. That is no overload.
         let fits_timeout = self.is_read || window.baseline.highest() < self.timeout.into();
         let was_limited = fits_timeout && self.round.was_limited(now);
-        // A wrong suspicion raises the latency and thus itself, so it must not postpone its test twice.
+        // A wrong suspicion raises the latency, which raises the suspicion again. So it may postpone only one round.
         let is_outdated = !self.is_read && now - length < window.baseline.opens_until && !self.round.is_postponed;
         if length <= MAX_ROUND_TARGETS * long_target && !is_outdated && was_limited {
             let is_burst = self.round.has_caught_up(self.waiting());

@@ -471,7 +471,7 @@ fn suspicion_that_keeps_rising_does_not_prevent_shedding() {
         let granted = match controller.request(at(now), &call("add", now), 0, "add") {
             Decision::Granted(grant) => Some(grant),
             Decision::Queued(_) => None,
-            Decision::Shed => return,
+            Decision::Shed => return assert!(now > 6_000, "shed at {now} ms"),
         };
         for grant in from_fn(|| controller.poll(at(now))).filter_map(|(_, grant)| grant).chain(granted) {
             free_at = free_at.max(now) + if now < 6_000 { 2 } else { 10 };
@@ -485,10 +485,10 @@ fn suspicion_that_keeps_rising_does_not_prevent_shedding() {
 fn new_member_recognizes_a_loss_of_capacity() {
     let mut mean = demand::MeanLatency::default();
     for now in 1..=1_000 {
-        mean.record(1_000 * now, 2_000, true, 2_000);
+        mean.record(1_000 * now, 2_000, 1, 2_000);
     }
     for now in (1_010..4_000).step_by(10) {
-        mean.record(1_000 * now, 600_000, true, 2_000);
+        mean.record(1_000 * now, 600_000, 1, 2_000);
     }
     assert_eq!(mean.lowest, 0);
 }
@@ -597,7 +597,7 @@ fn suspicion_after(intervals: impl IntoIterator<Item = (u64, u64)>) -> u64 {
     for (commits, latency) in intervals {
         for _ in 0..commits {
             now += 500_000 / commits;
-            baseline.record(now, latency * 1_000, true);
+            baseline.record(now, latency * 1_000, 1);
         }
     }
     baseline.suspected / 1_000
@@ -643,10 +643,8 @@ fn large_batches_of_one_caller_are_no_flood() {
 fn atomic_calls_that_are_overtaken_in_a_long_queue_wait_for_the_backend() {
     let may_have_queued = |latency: Micros| {
         let mut baseline = baseline::Baseline::default();
-        baseline.record(10_000, 10_000, true);
-        baseline.note_excess();
         baseline.advance(2_000_000);
-        baseline.record(2_000_000, latency, true);
+        baseline.record(2_000_000, latency, 1);
         baseline.may_have_queued(1_000_000)
     };
     assert_eq!([50_000, 300_000].map(may_have_queued), [false, true]);

@@ -10,7 +10,7 @@ use super::work::{Class, Deadline, LONG_TIMEOUT, Micros, TARGET_MICROS};
 /// timeout of a call.
 pub const TARGET: Duration = Duration::from_micros(TARGET_MICROS);
 
-/// The same for background work.
+/// The target of background work, unless three times the baseline is more.
 const BACKGROUND_TARGET: Micros = 50_000;
 
 /// No baseline raises a target beyond half of the default timeout.
@@ -36,7 +36,7 @@ pub(super) struct Window {
     /// Both count the rows of all classes, each over its own allowed latency.
     for_calls: Throughput,
     for_background: Throughput,
-    /// The rows of calls, less those of background work.
+    /// The throughput of all other classes, minus that of background work. It can be negative.
     lead_of_calls: Throughput,
     calls: Held,
     activations: Held,
@@ -69,21 +69,21 @@ impl Window {
         held < self.size(now) && (class != Class::Background || is_within_share())
     }
 
-    /// The rows that background work may hold at any latency. It matches those of calls only while it writes less than
-    /// they do. Otherwise it would lengthen the backend's queue, calls would hold more rows, and so on.
+    /// The rows that background work may hold above its target, if the window has room. It may hold as many as calls
+    /// only while it writes fewer rows than they do. Otherwise both would keep lengthening the backend's queue.
     fn share_of_background(&self) -> u32 {
         if self.lead_of_calls.is_positive() { self.calls.rows.max(FLOOR) } else { FLOOR }
     }
 
-    /// It is at least three times the baseline, because such work often reads before it commits.
+    /// Background work often reads before it commits, so twice the baseline would leave it no room to grow.
     #[inline]
     pub(super) fn background_target(&self) -> Micros {
         (3 * self.baseline.measured).clamp(BACKGROUND_TARGET, MAX_TARGET)
     }
 
     /// The latency of commits at which permits stop growing. While a higher baseline is suspected, that of calls may
-    /// be up to half of their timeout. An overload is still measured by the target. So a wrong suspicion ends with the
-    /// first round in which calls have waited.
+    /// be up to half of their timeout. An overload is still measured by the target. So a wrong suspicion ends when a
+    /// round shows that calls exceed the capacity.
     #[inline]
     pub(super) fn allowed_latency(&self, class: Class, timeout: u32) -> Micros {
         let target = raised(target_of(timeout), self.baseline.measured);
@@ -115,7 +115,7 @@ impl Window {
     #[inline]
     pub(super) fn record_commit(&mut self, now: Micros, class: Class, latency: Micros, rows: u16) {
         let is_background = class == Class::Background;
-        self.baseline.record(now, latency, !is_background);
+        self.baseline.record(now, latency, if is_background { 0 } else { rows });
         self.lead_of_calls.record(now, SHARE_PERIOD, if is_background { -f32::from(rows) } else { rows.into() });
     }
 

@@ -99,8 +99,8 @@ impl Work<'_> {
     /// Calls whose timeouts differ by a factor of four have different queues. A batch program then neither delays
     /// interactive calls, nor is shed because of them.
     ///
-    /// Queries have no queue for short timeouts. A retry or a later part of an atomic call has only the rest of its
-    /// timeout, and would get further permits for the same connections.
+    /// Queries with timeouts up to about 8 s share one queue. A retry or a later part of an atomic call has only the
+    /// rest of its timeout. A separate queue would give it more permits for the same connections.
     #[inline]
     pub(super) fn queue(&self) -> QueueId {
         let deadline = self.deadline.filter(|_| self.class == Class::Call);

@@ -54,7 +54,8 @@ pub(super) fn cause_is_reported(observed: &Observed<'_>) -> Result<(), String> {
             if delay.mean > SECOND / 2 && period.end - period.start >= delay.ramp + SLOWNESS_DETECTION =>
         {
             let is_reported = during(period.start..period.end + RECOVERY).any(|it| has(it, "storage_slow", "writes"));
-            if is_reported || !has_commits(observed) { Ok(()) } else { Err("no slow database is reported".into()) }
+            let is_visible = has_commits(observed, period.start..period.end - delay.longest());
+            if is_reported || !is_visible { Ok(()) } else { Err("no slow database is reported".into()) }
         }
         _ => Ok(()),
     }
@@ -69,6 +70,7 @@ fn explains(observed: &Observed<'_>, fault: &Fault, problem: &Value, at: Duratio
     is_recent && (problem["condition"] != "overloaded" || observed.exceeds_capacity(fault))
 }
 
-fn has_commits(observed: &Observed<'_>) -> bool {
-    observed.scenario.healthy.iter().any(|traffic| traffic.form.commits())
+fn has_commits(observed: &Observed<'_>, during: Range<Duration>) -> bool {
+    let streams = observed.scenario.healthy.iter().enumerate().filter(|(_, traffic)| traffic.form.commits());
+    streams.flat_map(|(stream, _)| observed.calls_of(stream)).any(|call| during.contains(&call.sent))
 }

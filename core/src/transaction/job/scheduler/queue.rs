@@ -9,8 +9,8 @@ use super::ranking::{Place, Rank};
 use crate::transaction::job::backlog::QueueId;
 use crate::transaction::job::message::JobId;
 
-/// The throughput of a queue is counted over this many rounds. A job may wait for one round, and is opened by the next.
-/// The third lets the throughput grow.
+/// The throughput of a queue is counted over this many rounds. Opening a job takes up to two: the current round and the
+/// next one. The third lets the number of open jobs grow.
 const THROUGHPUT_ROUNDS: Micros = 3;
 const MIN_THROUGHPUT_PERIOD: Micros = 100_000;
 
@@ -28,7 +28,7 @@ pub(super) struct Queue {
     /// The sequence numbers of its last grant, and of its last opening.
     pub(super) last_grant: u64,
     pub(super) last_opening: u64,
-    /// When that opening was planned, until its round has ended.
+    /// When its last opening was planned. `None` once that round has ended.
     pub(super) opening_since: Option<Micros>,
     pub(super) place: Place,
     throughput: Throughput,
@@ -110,7 +110,7 @@ impl Queue {
         }
     }
 
-    /// An estimate of the jobs that it starts until further ones can be open.
+    /// An estimate of the jobs that it starts in the time that opening more jobs takes.
     pub(super) fn recent_jobs(&self, now: Micros) -> usize {
         self.throughput.recent(now)
     }
