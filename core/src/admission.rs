@@ -9,7 +9,7 @@
 //!    many as the commits of its queue usually write. By Little's law the window grows while the latency is below the
 //!    target, and shrinks while it is above. Members need not coordinate, because they all measure the same backend. A
 //!    burst may exceed the window if it cannot wait for that growth.
-//! 2. **Latency is not queueing.** Each target is at least twice the *baseline*, which is the latency without a queue.
+//! 2. **Latency is not queueing.** The target is at least twice the *baseline*, which is the latency without a queue.
 //!    So a slow disk, a slow standby or a distant database opens the window. It opens at once if a higher
 //!    baseline is suspected, and closes again if calls have to wait in spite of that.
 //! 3. **Background work** has a shorter target, so a backlog adds little latency to calls. It may always write as many
@@ -18,8 +18,8 @@
 //!    queue that holds the fewest. A queue gets between half and twice the permits that its own throughput justifies.
 //!    Reads are limited by that throughput alone. Slow SQL therefore neither blocks other methods nor uses their
 //!    window.
-//! 5. **Work that is stuck does not count**, once later work has overtaken it. A queue that gets no permit admits at
-//!    least one probe in each [`PROBE_INTERVAL`]. So a locked row or a dead shard delays only its own grains.
+//! 5. **Work that is stuck does not count**, once later work has overtaken it. A queue that gets no permit admits a
+//!    probe now and then: see [`PROBE_INTERVAL`]. So a locked row or a dead shard delays only its own grains.
 //! 6. **A call waits for as long as it can meet its deadline**, so bursts and failovers fail no call. Once a call
 //!    cannot, its queue is overloaded: it serves new calls first, keeps few of them, and sheds the others at once.
 //!
@@ -192,7 +192,7 @@ impl<T> Admission<T> {
     pub fn sheds(&mut self, now: Timestamp, work: &Work<'_>, behind: usize) -> bool {
         let now = self.advance(now);
         let sheds = self.update_for(now, work, |queue, window| queue.sheds(now, work, behind, window));
-        if sheds {
+        if sheds && self.queues.get(&work.queue()).is_some_and(|queue| !queue.waits_at_any_capacity(&self.window)) {
             self.note_overload(now);
         }
         sheds

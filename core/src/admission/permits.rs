@@ -121,8 +121,12 @@ impl Permits {
     /// Whether a success has waited in a queue of the backend for a good part of its target.
     #[inline]
     pub(super) fn is_slow(&self, now: Micros, grant: Grant, window: &Window) -> bool {
-        grant.latency(now)
-            >= self.target(target_of_class(self.class).min(target_of(grant.timeout)) / 2, grant.is_read, window)
+        let threshold = if self.class == Class::Background && !grant.is_read {
+            window.baseline.measured.midpoint(window.background_target())
+        } else {
+            self.target(target_of_class(self.class).min(target_of(grant.timeout)) / 2, grant.is_read, window)
+        };
+        grant.latency(now) >= threshold
     }
 
     #[inline]

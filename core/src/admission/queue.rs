@@ -20,9 +20,13 @@ use super::waiters::{Next, Waiter, Waiters};
 use super::window::{Window, target_of, timeout_of};
 use super::work::{Class, Deadline, Grant, MethodId, Micros, QueueId, TARGET_MICROS, Work, WorkOutcome};
 
-/// A queue gets a permit even if the window is full, at the latest when it has waited for this long.
+/// A queue of calls that has waited for this long gets a permit even if the window is full.
 pub const PROBE_INTERVAL: Duration = Duration::from_micros(PROBE_MICROS);
 const PROBE_MICROS: Micros = 250_000;
+const MIN_PROBE_INTERVAL: Micros = 50_000;
+
+/// Background work has many queues and large commits, so frequent probes could use the whole backend.
+const BACKGROUND_PROBE_INTERVAL: Micros = 1_000_000;
 
 /// Calls that cannot wait for the window to grow may exceed it, up to this number and within this time.
 const MAX_BURST: u32 = 512;
@@ -148,6 +152,12 @@ impl<T> Queue<T> {
         self.is_saturated(now) && self.round.was_limited(now) && is_queueing
     }
 
+    /// Whether commits seem to have become slower than its timeout. Its waits then neither refute that suspicion, nor
+    /// show a lack of capacity.
+    pub(super) fn waits_at_any_capacity(&self, window: &Window) -> bool {
+        !self.is_read && window.baseline.newly_reaches(self.timeout.into())
+    }
+
     /// Loads do, whereas queries have connections of their own.
     pub(super) fn delays_commits(&self) -> bool {
         self.permits.has_committed || self.class == Class::Activation
@@ -180,9 +190,8 @@ impl<T> Queue<T> {
     /// `None` if this queue may not have the next permit.
     pub(super) fn rank(&mut self, now: Micros, window: &mut Window) -> Option<Rank> {
         self.advance(now);
-        // Calls with a short timeout need earlier probes. Those would add to an overload, though.
-        let interval = if self.is_congested(now) { PROBE_MICROS } else { target_of(self.timeout) / 2 };
-        let needs_probe = now - self.served >= interval && self.permits.drain_has_room(now, window).is_none();
+        let needs_probe =
+            now - self.served >= self.probe_interval(now) && self.permits.drain_has_room(now, window).is_none();
         let is_eligible = needs_probe || self.has_room(now, window);
         let rows_of_class = window.held_by(self.class).rows;
         is_eligible.then_some(Rank { rows_of_class, rows_of_queue: self.permits.rows_in_flight, served: self.served })
@@ -324,6 +333,15 @@ impl<T> Queue<T> {
         })
     }
 
+    /// Each probe adds to an overload, so only calls that cannot wait get earlier ones.
+    fn probe_interval(&self, now: Micros) -> Micros {
+        match self.class {
+            Class::Background if !self.is_read => BACKGROUND_PROBE_INTERVAL,
+            _ if self.is_congested(now) => PROBE_MICROS,
+            _ => (target_of(self.timeout) / 2).max(MIN_PROBE_INTERVAL),
+        }
+    }
+
     const fn is_congested(&self, now: Micros) -> bool {
         now < self.congested_until
     }
@@ -351,15 +369,14 @@ impl<T> Queue<T> {
             return;
         }
         let long_target = target.max(TARGET_MICROS);
-        // Calls wait at any capacity if the measured or suspected baseline reaches their timeout. That is no overload.
-        let fits_timeout = self.is_read || window.baseline.highest() < self.timeout.into();
-        let was_limited = fits_timeout && self.round.was_limited(now);
+        let was_limited = self.round.was_limited(now);
         // A wrong suspicion raises the latency, which raises the suspicion again. So it may postpone only one round.
         let is_outdated = !self.is_read && now - length < window.baseline.opens_until && !self.round.is_postponed;
         if length <= MAX_ROUND_TARGETS * long_target && !is_outdated && was_limited {
             let is_burst = self.round.has_caught_up(self.waiting());
             let waits_for_backend = self.delays_commits() && window.baseline.may_have_queued(now - latency);
-            if self.class != Class::Background && waits_for_backend && !is_burst {
+            if self.class != Class::Background && waits_for_backend && !is_burst && !self.waits_at_any_capacity(window)
+            {
                 window.baseline.note_excess();
             }
             // The first round of reads may have ended while their permits were still growing.

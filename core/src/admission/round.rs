@@ -21,7 +21,7 @@ const OVERLOAD_LIFETIME: Micros = 2_500_000;
 /// The part of a round for which a saturated queue has waiters, in percent. It has them less often if its excess is
 /// shed, or waits in the mailbox of a hot grain.
 const WAITING_PERCENT: Micros = 90;
-const WAITING_PERCENT_WITH_EXCESS: Micros = 15;
+const WAITING_PERCENT_WITH_EXCESS: Micros = 30;
 
 #[derive(Debug, Default)]
 pub(super) struct Round {

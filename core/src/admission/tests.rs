@@ -409,6 +409,18 @@ fn calls_that_cannot_wait_for_slow_commits_are_no_overload() {
 }
 
 #[test]
+fn suspicion_beyond_the_timeout_is_soon_refutable() {
+    let mut baseline = baseline::Baseline::default();
+    baseline.record(10_000, 10_000, 1);
+    baseline.record(2_000_000, 1_000_000, 1);
+    let reaches = |now| {
+        baseline.advance(now);
+        baseline.newly_reaches(500_000)
+    };
+    assert_eq!([2_000_000, 9_000_000].map(reaches), [true, false]);
+}
+
+#[test]
 fn pause_raises_only_the_target_of_calls() {
     let mut controller = Controller::default();
     for (begin, end) in [(0, 5), (5, 10), (10, 1_010)] {
@@ -677,6 +689,34 @@ fn calls_with_a_short_timeout_get_earlier_probes() {
     fill(&mut controller, 0, &urgent);
     controller.request(at(0), &urgent, 0, "probe");
     assert_eq!([124, 125].map(|now| controller.poll(at(now)).is_some()), [false, true]);
+}
+
+#[test]
+fn expired_call_releases_no_other_waiters() {
+    let mut controller = Controller::default();
+    let query = Work { is_read: true, ..call("search", 0) };
+    fill(&mut controller, 0, &query);
+    controller.request(at(0), &query, 0, "waits");
+    controller.request(at(0), &Work { deadline: Some(Deadline::new(at(0), at(0))), ..query }, 0, "expired");
+    assert_eq!(controller.poll(at(0)), None);
+}
+
+#[test]
+fn background_work_gets_a_probe_in_each_second() {
+    let mut controller = Controller::default();
+    fill(&mut controller, 0, &work("remind", Class::Background));
+    controller.request(at(0), &work("remind", Class::Background), 0, "probe");
+    assert_eq!([999, 1_000].map(|now| controller.poll(at(now)).is_some()), [false, true]);
+}
+
+#[test]
+fn background_work_adds_a_bounded_queue_to_slow_commits() {
+    let target = |baseline: Micros| {
+        let mut window = Window::default();
+        window.record_commit(1_000_000, Class::Call, baseline * 1_000, 1);
+        window.background_target() / 1_000
+    };
+    assert_eq!([2, 100, 750].map(target), [50, 300, 950]);
 }
 
 #[test]

@@ -10,8 +10,9 @@ use super::work::{Class, Deadline, LONG_TIMEOUT, Micros, TARGET_MICROS};
 /// timeout of a call.
 pub const TARGET: Duration = Duration::from_micros(TARGET_MICROS);
 
-/// The target of background work, unless three times the baseline is more.
+/// The lowest target of background work, and the most by which a higher one exceeds the baseline.
 const BACKGROUND_TARGET: Micros = 50_000;
+const MAX_BACKGROUND_QUEUEING: Micros = 200_000;
 
 /// No baseline raises a target beyond half of the default timeout.
 const MAX_TARGET: Micros = 2_500_000;
@@ -75,10 +76,12 @@ impl Window {
         if self.lead_of_calls.is_positive() { self.calls.rows.max(FLOOR) } else { FLOOR }
     }
 
-    /// Background work often reads before it commits, so twice the baseline would leave it no room to grow.
+    /// Background work often reads before it commits, so twice the baseline would leave it no room to grow. But the
+    /// queue that it causes delays calls, and can raise the next measurement of the baseline. So that has a bound.
     #[inline]
     pub(super) fn background_target(&self) -> Micros {
-        (3 * self.baseline.measured).clamp(BACKGROUND_TARGET, MAX_TARGET)
+        let baseline = self.baseline.measured;
+        (baseline + (2 * baseline).min(MAX_BACKGROUND_QUEUEING)).clamp(BACKGROUND_TARGET, MAX_TARGET)
     }
 
     /// The latency of commits at which permits stop growing. While a higher baseline is suspected, that of calls may

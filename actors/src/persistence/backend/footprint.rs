@@ -15,7 +15,7 @@ pub(super) struct Footprint {
     bytes: AtomicUsize,
     job_bytes: AtomicUsize,
     last_use: AtomicU64,
-    /// The budget itself has caused the next turn, which is therefore no use.
+    /// The memory budget has caused the next turn. That turn does not count as a use of the grain.
     is_reclaiming: AtomicBool,
 }
 
