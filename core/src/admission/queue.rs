@@ -25,8 +25,8 @@ pub const PROBE_INTERVAL: Duration = Duration::from_micros(PROBE_MICROS);
 const PROBE_MICROS: Micros = 250_000;
 const MIN_PROBE_INTERVAL: Micros = 50_000;
 
-/// Background work has many queues and large commits, so frequent probes could use the whole backend.
-const BACKGROUND_PROBE_INTERVAL: Micros = 1_000_000;
+/// For the commits of background work and of floods. Frequent probes of large ones could use the whole backend.
+const MAX_PROBE_INTERVAL: Micros = 1_000_000;
 
 /// Calls that cannot wait for the window to grow may exceed it, up to this number and within this time.
 const MAX_BURST: u32 = 512;
@@ -335,10 +335,12 @@ impl<T> Queue<T> {
 
     /// Each probe adds to an overload, so only calls that cannot wait get earlier ones.
     fn probe_interval(&self, now: Micros) -> Micros {
-        match self.class {
-            Class::Background if !self.is_read => BACKGROUND_PROBE_INTERVAL,
-            _ if self.is_congested(now) => PROBE_MICROS,
-            _ => (target_of(self.timeout) / 2).max(MIN_PROBE_INTERVAL),
+        if !self.is_read && (self.class == Class::Background || self.is_overloaded(now)) {
+            MAX_PROBE_INTERVAL
+        } else if self.is_congested(now) {
+            PROBE_MICROS
+        } else {
+            (target_of(self.timeout) / 2).max(MIN_PROBE_INTERVAL)
         }
     }
 

@@ -710,6 +710,17 @@ fn background_work_gets_a_probe_in_each_second() {
 }
 
 #[test]
+fn flood_gets_a_probe_in_each_second() {
+    let mut member = Member::default();
+    member.run(500, |member| member.offer(call("add", member.now), 10));
+    let stalled = member.now;
+    assert!(member.controller.is_overloaded(at(stalled), &call("add", stalled)));
+    member.offer(call("add", stalled), 1_000);
+    let mut is_granted = |delay| member.controller.poll(at(stalled + delay)).is_some_and(|(_, grant)| grant.is_some());
+    assert_eq!([900, 1_000].map(&mut is_granted), [false, true]);
+}
+
+#[test]
 fn background_work_adds_a_bounded_queue_to_slow_commits() {
     let target = |baseline: Micros| {
         let mut window = Window::default();
