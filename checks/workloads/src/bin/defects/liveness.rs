@@ -54,8 +54,8 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "SharedQueue",
         rule: "isolation",
         file: "actors/src/node/tables/admission.rs",
-        text: "if matches!(self.class, Class::Call)",
-        replacement: "$0 && !$ON",
+        text: "8 * self.subqueue as u32",
+        replacement: "if $ON && matches!(self.subqueue, Subqueue::Queries) { 0 } else { $0 }",
     },
     // The query of a stored change is shed after that has begun.
     Defect {
