@@ -380,12 +380,13 @@ fn backlog_does_not_match_a_burst_of_calls() {
     let mut member = Member::default();
     member.offer(work("remind", Class::Background), 1_000);
     member.run(300, |_| {});
-    member.offer(call("add", member.now), 30);
+    member.offer(call("add", member.now), 15);
+    member.offer(call("set", member.now), 15);
     member.run(10, |_| {});
     assert_eq!(member.backend.iter().filter(|(method, _)| *method == "remind").count(), window::FLOOR as usize);
 }
 
-/// After 2 s, commits take 1.2 s. Half of the calls have a timeout of 1 s.
+/// After 2 s, commits take 1.2 s. Most calls have a timeout of 1 s.
 #[test]
 fn calls_that_cannot_wait_for_slow_commits_are_no_overload() {
     let mut controller = Controller::default();
@@ -396,7 +397,7 @@ fn calls_that_cannot_wait_for_slow_commits_are_no_overload() {
         }
         let urgent = Work { deadline: Some(Deadline::new(at(now), at(now + 1_000))), ..call("urgent", now) };
         let mut granted = Vec::new();
-        for work in [call("add", now), urgent] {
+        for work in [urgent; 20].into_iter().chain([call("add", now)]) {
             if let Decision::Granted(grant) = controller.request(at(now), &work, 0, work.method) {
                 granted.push(grant);
             }
