@@ -653,7 +653,7 @@ fn large_batches_of_one_caller_are_no_flood() {
 }
 
 #[test]
-fn atomic_calls_that_are_overtaken_in_a_long_queue_wait_for_the_backend() {
+fn only_fast_commits_show_that_overtaken_work_has_not_queued() {
     let may_have_queued = |latency: Micros| {
         let mut baseline = baseline::Baseline::default();
         baseline.advance(2_000_000);
