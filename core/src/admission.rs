@@ -19,7 +19,7 @@
 //!    Reads are limited by that throughput alone. Slow SQL therefore neither blocks other methods nor uses their
 //!    window.
 //! 5. **Work that is stuck does not count**, once later work has overtaken it. A queue that gets no permit admits a
-//!    probe now and then: see [`PROBE_INTERVAL`]. So a locked row or a dead shard delays only its own grains.
+//!    probe at least once a second. So a locked row or a dead shard delays only its own grains.
 //! 6. **A call waits for as long as it can meet its deadline**, so bursts and failovers fail no call. Once a call
 //!    cannot, its queue is overloaded: it serves new calls first, keeps few of them, and sheds the others at once.
 //!

@@ -118,7 +118,8 @@ impl Permits {
         }
     }
 
-    /// Whether a success has waited in a queue of the backend for a good part of its target.
+    /// Whether a success has waited in a queue of the backend for a good part of its target. The target of
+    /// background work can be less than twice the baseline, so its threshold is halfway between the two.
     #[inline]
     pub(super) fn is_slow(&self, now: Micros, grant: Grant, window: &Window) -> bool {
         let threshold = if self.class == Class::Background && !grant.is_read {

@@ -20,7 +20,7 @@ use super::waiters::{Next, Waiter, Waiters};
 use super::window::{Window, target_of, timeout_of};
 use super::work::{Class, Deadline, Grant, MethodId, Micros, QueueId, TARGET_MICROS, Work, WorkOutcome};
 
-/// A queue of calls that has waited for this long gets a permit even if the window is full.
+/// The usual wait after which a queue gets a permit even if the window is full.
 pub const PROBE_INTERVAL: Duration = Duration::from_micros(PROBE_MICROS);
 const PROBE_MICROS: Micros = 250_000;
 const MIN_PROBE_INTERVAL: Micros = 50_000;
