@@ -85,11 +85,6 @@ impl Baseline {
         self.measured.max(self.latency.lowest).max(self.mean.lowest)
     }
 
-    /// Whether a suspicion reaches this latency, and is too new for the measurement to have confirmed it.
-    pub(super) fn newly_reaches(&self, latency: Micros) -> bool {
-        self.highest() >= latency && self.now < self.opens_until + PERIOD * 3 / 2
-    }
-
     #[inline]
     pub(super) const fn calls_exceed_capacity(&self) -> bool {
         self.now < self.calls_exceed_until

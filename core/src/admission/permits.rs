@@ -26,6 +26,8 @@ const NEARLY: f32 = 0.8;
 #[derive(Debug)]
 pub(super) struct Permits {
     class: Class,
+    /// The timeout of the latest request. Loads use it too, because they do not know the deadlines of their callers.
+    pub(super) timeout: u32,
     /// The grants from the oldest one that still counts. `None` for one that does not. The oldest is dropped when it
     /// is overtaken, or at the latest when its operation times out.
     grants: VecDeque<Option<Counted>>,
@@ -40,8 +42,8 @@ pub(super) struct Permits {
     throughput: Throughput,
     /// The latency of its reads, which depends on the query. That of commits is the member's.
     reads: Latency,
-    /// The latency of the last of them.
-    pub(super) last_read: Micros,
+    /// The latency of its last success.
+    pub(super) last_latency: Micros,
     /// It takes part in the latest drain.
     drains: bool,
 }
@@ -56,9 +58,10 @@ struct Counted {
 
 impl Permits {
     /// `first_grant` is higher than the number of any grant of an earlier queue.
-    pub(super) fn new(class: Class, first_grant: u64) -> Self {
+    pub(super) fn new(class: Class, timeout: u32, first_grant: u64) -> Self {
         Self {
             class,
+            timeout,
             grants: VecDeque::new(),
             first_grant,
             in_flight: 0,
@@ -67,7 +70,7 @@ impl Permits {
             has_committed: false,
             throughput: Throughput::default(),
             reads: Latency::default(),
-            last_read: 0,
+            last_latency: 0,
             drains: false,
         }
     }
@@ -80,7 +83,7 @@ impl Permits {
             return has_room;
         }
         let in_flight = self.in_flight as f32;
-        let period = self.allowed_latency(LONG_TIMEOUT, is_read, window);
+        let period = self.period(is_read, window);
         let own = self.throughput.returned_in(now, period);
         if is_read {
             // Queries are not batched. The slower they are, the longer each further one waits for a connection.
@@ -106,6 +109,13 @@ impl Permits {
     #[inline]
     pub(super) fn target(&self, wanted: Micros, is_read: bool, window: &Window) -> Micros {
         raised(wanted, if is_read { self.reads.lowest } else { window.baseline.measured })
+    }
+
+    /// The time over which its throughput is measured. A suspicion extends it only as far as its timeout allows.
+    /// Otherwise a wrong one would let in more commits than can end in time.
+    #[inline]
+    fn period(&self, is_read: bool, window: &Window) -> Micros {
+        self.allowed_latency(self.timeout, is_read, window).max(self.target(TARGET_MICROS, is_read, window))
     }
 
     /// The latency at which its permits stop growing.
@@ -168,11 +178,12 @@ impl Permits {
         self.uncount_overtaken(now, grant, outcome, window);
         match outcome {
             WorkOutcome::Succeeded { .. } if grant.is_read => {
+                self.last_latency = latency;
                 // No drain corrects this baseline, so it must not jump during a flood.
                 self.reads.record(now, latency, grant.is_prompt);
-                self.last_read = latency;
             }
             WorkOutcome::Succeeded { rows } => {
+                self.last_latency = latency;
                 let samples = if replace(&mut self.has_committed, true) { ROW_SAMPLES } else { 1.0 };
                 self.mean_rows += (f32::from(rows.max(1)) - self.mean_rows) / samples;
                 window.record_commit(now, self.class, latency, rows);
@@ -186,10 +197,16 @@ impl Permits {
             self.throughput.hold(now);
             return window.hold(now);
         }
-        let period = self.allowed_latency(LONG_TIMEOUT, grant.is_read, window);
-        let earned = self.earned(latency as f32, period as f32, grant, outcome, window);
-        self.throughput.record(now, period, earned);
+        let target = self.allowed_latency(grant.timeout, grant.is_read, window) as f32;
+        // The second factor is for a backend that completes the whole window in one batch. Without it, the window
+        // would grow at any latency.
+        let justified = target * (target / latency as f32);
+        let weight = self.weight(latency as f32, target, grant, outcome);
+        let earned_in = |period: Micros| weight * (justified / period as f32).min(1.0);
+        let period = self.period(grant.is_read, window);
+        self.throughput.record(now, period, earned_in(period));
         if !grant.is_read {
+            let earned = earned_in(self.allowed_latency(LONG_TIMEOUT, false, window));
             window.record_earned(now, latency, earned * self.mean_rows);
         }
     }
@@ -223,21 +240,15 @@ impl Permits {
         self.rows_in_flight = rows;
     }
 
-    /// The fraction of a permit that the return of one adds to the throughput.
+    /// The largest fraction of a permit that the return of this one can add to the throughput.
     #[inline]
-    fn earned(&self, latency: f32, period: f32, grant: Grant, outcome: WorkOutcome, window: &Window) -> f32 {
-        // A query that was cancelled may still occupy its connection.
-        if outcome == WorkOutcome::Other && grant.is_read && self.class == Class::Call {
-            return 0.0;
+    fn weight(&self, latency: f32, target: f32, grant: Grant, outcome: WorkOutcome) -> f32 {
+        match outcome {
+            WorkOutcome::Succeeded { .. } if !grant.is_read => 1.0,
+            // A query that was cancelled may still occupy its connection.
+            WorkOutcome::Other if grant.is_read && self.class == Class::Call => 0.0,
+            _ => (GAIN_WITHOUT_COMMIT * latency / target.min(target_of_class(self.class) as f32)).min(1.0),
         }
-        let target = self.allowed_latency(grant.timeout, grant.is_read, window) as f32;
-        // The second factor is for a backend that completes the whole window in one batch. Without it, the window
-        // would grow at any latency.
-        let earned = (target / period * (target / latency)).min(1.0);
-        if outcome != WorkOutcome::Other && !grant.is_read {
-            return earned;
-        }
-        earned * (GAIN_WITHOUT_COMMIT * latency / target.min(target_of_class(self.class) as f32)).min(1.0)
     }
 
     /// Work that has taken twice as long as a later success does not wait in the same queue of the backend. A change

@@ -4,7 +4,7 @@
 //! | --- | --- | --- | --- |
 //! | *limited* | it has waiters or no room, or is congested | none of these holds | work requests its permit first |
 //! | *congested* | a slow success while it is limited | 10 s later | suspended permits still count |
-//! | *saturated* | a [round](Round) that counts | two rounds later | it drains, and allows no bursts |
+//! | *saturated* | a [round](Round) that counts, unless it works off a burst | two rounds later | it drains, and allows no bursts |
 //! | *overloaded* | a second one, if a call would be late | it is idle, or a round sheds little | it keeps few waiters |
 //!
 //! A drain extends the last two states.
@@ -39,6 +39,10 @@ const MAX_ROUND_TARGETS: Micros = 6;
 /// The time that a drain takes from the rounds.
 const DRAIN_TIME: Micros = 2_000_000;
 
+/// The rows of an overloaded queue count this many times in its rank. A member's part of the backend varies during a
+/// flood, so an equal share of it can be too little for another queue.
+const OVERLOADED_WEIGHT: u32 = 2;
+
 /// A queue counts as congested for this long after a slow success at its limit.
 const CONGESTION_LIFETIME: Micros = 10_000_000;
 
@@ -53,10 +57,7 @@ pub(super) struct Queue<T> {
     class: Class,
     id: QueueId,
     pub(super) permits: Permits,
-    /// The timeout of the latest request, which sets the length of rounds and the interval of probes. Loads use it too,
-    /// because they do not know the deadlines of their callers.
-    timeout: u32,
-    /// Whether that request was for a read.
+    /// Whether the latest request was for a read.
     is_read: bool,
     waiters: Waiters<T>,
     /// The time of the latest input.
@@ -102,8 +103,7 @@ impl<T> Queue<T> {
             method_id: work.id,
             class: work.class,
             id: work.queue(),
-            permits: Permits::new(work.class, first_grant),
-            timeout: timeout_of(work.deadline),
+            permits: Permits::new(work.class, timeout_of(work.deadline), first_grant),
             is_read: work.is_read,
             waiters: Waiters::new(),
             advanced: 0,
@@ -152,10 +152,10 @@ impl<T> Queue<T> {
         self.is_saturated(now) && self.round.was_limited(now) && is_queueing
     }
 
-    /// Whether commits seem to have become slower than its timeout. Its waits then neither refute that suspicion, nor
-    /// show a lack of capacity.
+    /// Whether the suspected baseline is more than its timeout lets it follow. Its waits then neither refute that
+    /// suspicion, nor show a lack of capacity. This ends when the baseline has been measured.
     pub(super) fn waits_at_any_capacity(&self, window: &Window) -> bool {
-        !self.is_read && window.baseline.newly_reaches(self.timeout.into())
+        !self.is_read && window.baseline.highest() > window.allowed_latency(Class::Call, self.permits.timeout)
     }
 
     /// Loads do, whereas queries have connections of their own.
@@ -170,7 +170,7 @@ impl<T> Queue<T> {
     /// Grants a permit to new work, if that needs no wait.
     #[inline]
     pub(super) fn admit(&mut self, now: Micros, work: &Work<'_>, window: &mut Window) -> Option<Grant> {
-        self.timeout = timeout_of(work.deadline);
+        self.permits.timeout = timeout_of(work.deadline);
         self.is_read = work.is_read;
         let has_room = self.has_room(now, window) || self.allows_burst(now, work.deadline, window);
         if self.waiters.fresh().len() > 0 || !has_room || self.is_too_late(now, work.deadline) {
@@ -194,7 +194,9 @@ impl<T> Queue<T> {
             now - self.served >= self.probe_interval(now) && self.permits.drain_has_room(now, window).is_none();
         let is_eligible = needs_probe || self.has_room(now, window);
         let rows_of_class = window.held_by(self.class).rows;
-        is_eligible.then_some(Rank { rows_of_class, rows_of_queue: self.permits.rows_in_flight, served: self.served })
+        let weight = if self.is_overloaded(now) { OVERLOADED_WEIGHT } else { 1 };
+        let rows_of_queue = weight * self.permits.rows_in_flight;
+        is_eligible.then_some(Rank { rows_of_class, rows_of_queue, served: self.served })
     }
 
     /// Grants a permit to work that has begun. A read belongs to work that was admitted before.
@@ -222,7 +224,7 @@ impl<T> Queue<T> {
         let next = match self.class {
             _ if !self.has_room(now, window) => Next::Probe,
             Class::Activation => Next::Newest,
-            _ if self.oldest_read_is_late(now) => Next::Newest,
+            _ if self.oldest_call_is_late(now) => Next::Newest,
             _ => Next::Oldest,
         };
         let waiter = self.waiters.pop(next)?;
@@ -340,7 +342,7 @@ impl<T> Queue<T> {
         } else if self.is_congested(now) {
             PROBE_MICROS
         } else {
-            (target_of(self.timeout) / 2).max(MIN_PROBE_INTERVAL)
+            (target_of(self.permits.timeout) / 2).max(MIN_PROBE_INTERVAL)
         }
     }
 
@@ -365,7 +367,7 @@ impl<T> Queue<T> {
 
     /// `latency` is that of a slow success.
     fn advance_round(&mut self, now: Micros, latency: Micros, window: &mut Window, shed: &mut VecDeque<T>) {
-        let target = self.permits.target(target_of(self.timeout), self.is_read, window);
+        let target = self.permits.target(target_of(self.permits.timeout), self.is_read, window);
         let length = self.round.length(now);
         if self.round.has_begun() && length < target + target.min(TARGET_MICROS) {
             return;
@@ -382,11 +384,13 @@ impl<T> Queue<T> {
                 window.baseline.note_excess();
             }
             // The first round of reads may have ended while their permits were still growing.
-            let is_certain = self.is_saturated(now) || self.overload.is_some() || self.oldest_read_is_late(now);
+            let is_certain = self.is_saturated(now) || self.overload.is_some() || self.oldest_call_is_late(now);
             if self.class != Class::Background && (!self.is_read || is_certain) {
                 self.decide_overload(now, latency.min(2 * long_target), shed);
             }
-            self.saturated_until = now + 2 * length;
+            if !is_burst {
+                self.saturated_until = now + 2 * length;
+            }
         }
         self.round = Round::begin(now, self.waiting(), is_outdated && was_limited);
     }
@@ -418,11 +422,11 @@ impl<T> Queue<T> {
             && (self.class != Class::Activation || are_recent())
     }
 
-    /// A read is cancelled at its deadline. If all began too late, none would succeed, and no round would end. They are
-    /// not shed for this, because the last read may have waited for a lock that has just been released.
-    fn oldest_read_is_late(&self, now: Micros) -> bool {
-        let oldest = self.waiters.fresh().next().filter(|waiter| waiter.is_read && self.class == Class::Call);
-        oldest.and_then(|waiter| waiter.deadline).is_some_and(|it| it.is_too_close(now, self.permits.last_read))
+    /// If all calls began too late, none would succeed until a round has shown the overload. They are not shed for
+    /// this, because the last one may have waited for a lock or a stall that has just ended.
+    fn oldest_call_is_late(&self, now: Micros) -> bool {
+        let oldest = self.waiters.fresh().next().filter(|_| self.class == Class::Call);
+        oldest.and_then(|waiter| waiter.deadline).is_some_and(|it| it.is_too_close(now, self.permits.last_latency))
     }
 
     fn allows_burst(&self, now: Micros, deadline: Option<Deadline>, window: &Window) -> bool {
@@ -446,7 +450,7 @@ impl<T> Queue<T> {
         let number = self.permits.add(now, is_read, window);
         self.served = now;
         let may_delay_commit = self.class == Class::Background && deadline.is_none();
-        let timeout = if deadline.is_some() { timeout_of(deadline) } else { self.timeout };
+        let timeout = if deadline.is_some() { timeout_of(deadline) } else { self.permits.timeout };
         let is_prompt = self.waiting() == 0 && !self.is_saturated(now);
         Grant { queue: self.id, number, began: now, timeout, is_read, is_prompt, may_delay_commit }
     }

@@ -14,8 +14,8 @@ const MAX_SHORT_WAIT: Micros = 250_000;
 /// a long timeout.
 const MIN_WAIT_DIVISOR: Micros = 5;
 
-/// A queue stays overloaded for this long after a round in which it was, or longer if its work is so slow that the next
-/// round could not end by then.
+/// A queue stays overloaded for this long after a round in which it was, or for three times the latency of its work. One
+/// round of slow work has few samples, so it must not end the overload alone.
 const OVERLOAD_LIFETIME: Micros = 2_500_000;
 
 /// The part of a round for which a saturated queue has waiters, in percent. It has them less often if its excess is
@@ -98,7 +98,7 @@ impl Round {
 
     /// Keeps as many waiters as this round has admitted in a short wait.
     pub(super) fn overload(&self, now: Micros, latency: Micros, timeout: Micros) -> Overload {
-        let until = now + OVERLOAD_LIFETIME.max(latency * 3 / 2);
+        let until = now + OVERLOAD_LIFETIME.max(3 * latency);
         let overload = Overload { until, max_waiters: 0, latency, timeout };
         let max_waiters = (self.admitted.max(1) * overload.short_wait()).div_ceil(self.length(now));
         Overload { max_waiters: max_waiters as usize, ..overload }

@@ -391,7 +391,7 @@ fn backlog_does_not_match_a_burst_of_calls() {
 fn calls_that_cannot_wait_for_slow_commits_are_no_overload() {
     let mut controller = Controller::default();
     let mut in_flight = VecDeque::new();
-    for now in (0..8_000).step_by(20) {
+    for now in (0..12_000).step_by(20) {
         while let Some((_, grant)) = in_flight.pop_front_if(|(end, _)| *end <= now) {
             controller.finish(at(now), grant, ONE_ROW);
         }
@@ -409,16 +409,55 @@ fn calls_that_cannot_wait_for_slow_commits_are_no_overload() {
     }
 }
 
+/// After 10 s, the backend has only three quarters of the capacity that the calls need.
 #[test]
-fn suspicion_beyond_the_timeout_is_soon_refutable() {
-    let mut baseline = baseline::Baseline::default();
-    baseline.record(10_000, 10_000, 1);
-    baseline.record(2_000_000, 1_000_000, 1);
-    let reaches = |now| {
-        baseline.advance(now);
-        baseline.newly_reaches(500_000)
+fn loss_of_capacity_keeps_the_goodput_of_short_timeouts() {
+    let mut controller = Admission::default();
+    let mut in_flight = VecDeque::<(u64, u64, Grant)>::new();
+    let mut free_at = 0;
+    let mut in_time = 0;
+    for now in 0..20_000 {
+        while let Some((_, deadline, grant)) = in_flight.pop_front_if(|(end, ..)| *end <= now) {
+            controller.finish(at(now), grant, ONE_ROW);
+            in_time += u64::from(now >= 10_000 && now <= deadline);
+        }
+        let deadline = now + 1_000;
+        let urgent = Work { deadline: Some(Deadline::new(at(now), at(deadline))), ..call("add", now) };
+        let decision = now.is_multiple_of(6).then(|| controller.request(at(now), &urgent, 0, deadline));
+        let granted = if let Some(Decision::Granted(grant)) = decision { Some((deadline, grant)) } else { None };
+        let polled = from_fn(|| controller.poll(at(now))).filter_map(|(deadline, grant)| Some((deadline, grant?)));
+        for (deadline, grant) in polled.chain(granted) {
+            free_at = free_at.max(now) + if now < 10_000 { 1 } else { 8 };
+            in_flight.push_back((free_at, deadline, grant));
+        }
+    }
+    assert!(in_time >= 1_250 * 9 / 10, "{in_time} of 1,250");
+}
+
+#[test]
+fn flood_leaves_more_than_half_to_another_method() {
+    let mut member = Member::default();
+    let arrive = |member: &mut Member| {
+        member.offer(call("flood", member.now), 5);
+        member.offer(call("add", member.now), usize::from(member.now % 50 < 30));
     };
-    assert_eq!([2_000_000, 9_000_000].map(reaches), [true, false]);
+    member.run(1_000, |member| member.offer(call("flood", member.now), 5));
+    member.run(3_000, arrive);
+    let completed = member.completed("add");
+    assert!(completed >= 1_700, "{completed} of 1,800");
+}
+
+#[test]
+fn newest_call_goes_first_while_the_oldest_would_be_late() {
+    let mut controller = Controller::default();
+    let grants = fill(&mut controller, 0, &call("add", 0));
+    controller.request(at(0), &call("add", 0), 0, "oldest");
+    controller.request(at(3_000), &call("add", 3_000), 0, "newest");
+    for grant in grants {
+        controller.finish(at(3_000), grant, ONE_ROW);
+    }
+    let order = Vec::from_iter(from_fn(|| controller.poll(at(3_000))).map(|(name, grant)| (name, grant.is_some())));
+    assert_eq!(order, [("newest", true), ("oldest", true)]);
 }
 
 #[test]

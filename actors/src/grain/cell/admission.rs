@@ -55,8 +55,7 @@ impl Cell {
 
     /// Gets the permit for the turn of a dequeued message. Returns `false` if that is answered or queued again.
     pub(super) async fn admit(&self, driver: &Arc<Driver>, message: &Envelope, work: Work<'_>) -> bool {
-        // A change in memory runs even if the queries of its method are overloaded, because it may need none.
-        if !driver.pipeline.serves_from_memory() && driver.backend.admission().sheds(|| work.queries()) {
+        if sheds_for_queries(driver, work) {
             self.take_caller().reply.fail(driver.backend.failure_of_shed_call());
             return false;
         }
@@ -190,7 +189,8 @@ impl Cell {
             Err(Urgency::AtomicPart) if admission.is_overloaded(work) => None,
             Err(_) => Some(admission.force_acquire(work)),
         };
-        let Some(permit) = permit else {
+        // The queue of its queries may have filled during the wait.
+        let Some(permit) = permit.filter(|_| !sheds_for_queries(driver, work)) else {
             self.take_caller().reply.fail(driver.backend.failure_of_shed_call());
             return false;
         };
@@ -272,4 +272,10 @@ impl Cell {
             if new.any(Envelope::is_later_part) { Poll::Ready(Urgency::AtomicPart) } else { Poll::Pending }
         })
     }
+}
+
+/// Sheds a call if the queries of its method are overloaded. A change in memory runs anyway, because it may need none.
+#[inline]
+fn sheds_for_queries(driver: &Driver, work: Work<'_>) -> bool {
+    !driver.pipeline.serves_from_memory() && driver.backend.admission().sheds(|| work.queries())
 }

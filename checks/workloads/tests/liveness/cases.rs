@@ -1,11 +1,11 @@
-//! Fixed scenarios with one member. Most were seen on PostgreSQL.
+//! Fixed scenarios with one member, most of which were seen on PostgreSQL, and seeds that have found a fault.
 
 use std::ops::Range;
 use std::time::Duration;
 
 use crate::form::{Flood, Form, Lazy};
 use crate::journal::Call;
-use crate::runner::assert_passes;
+use crate::runner::{assert_passes, run_seeds};
 use crate::scenario::{Arrivals, Callers, Delay, Fault, FaultKind, NEVER, RECOVERY, SECOND, Scenario, Speed, Traffic};
 
 const START: Duration = Duration::from_secs(3);
@@ -74,4 +74,28 @@ fn atomic_calls_with_slow_queries_keep_their_goodput() {
     assert!(successes >= 45);
     let mut errors = flood().filter_map(Call::error);
     assert_eq!(errors.find(|error| error.to_string().contains("too many queries")), None);
+}
+
+#[test]
+#[ignore = "long"]
+fn burst_of_slow_commits_is_no_overload() {
+    run_seeds(811_119..811_120);
+}
+
+#[test]
+#[ignore = "long"]
+fn commits_slower_than_the_timeout_are_no_overload() {
+    run_seeds(831_414..831_415);
+}
+
+#[test]
+#[ignore = "long"]
+fn member_with_a_small_share_serves_healthy_calls() {
+    run_seeds(832_071..832_072);
+}
+
+#[test]
+#[ignore = "long"]
+fn flood_of_slow_queries_stays_shed() {
+    run_seeds(802_103..802_104);
 }
