@@ -1,4 +1,5 @@
-//! Compares the throughput of slow commits with the *demand*, which is the throughput while they were fast.
+//! Compares the throughput of slow commits with the *demand*, which is the throughput while they were fast. A burst
+//! counts too, once it has been served.
 //!
 //! Commits that grow slower gradually, or whose latency varies, cause no [jump](super::estimate::Latency). But they
 //! fall behind the demand, whereas a flood exceeds it. A backend that has lost capacity falls behind too, so the result
@@ -27,6 +28,9 @@ const RISEN: f32 = 1.25;
 const BURST_PERIOD: f32 = 1_000_000.0;
 const BURST_ROWS: f32 = 32.0;
 
+/// A longer time without a commit in flight shows that the earlier load has been served.
+const MIN_IDLE: Micros = 250_000;
+
 /// The time constants of the demand, in microseconds.
 const SHORT_AVERAGE: f32 = 700_000.0;
 const LONG_AVERAGE: f32 = 5_000_000.0;
@@ -38,12 +42,14 @@ pub(super) struct MeanLatency {
     /// The mean latency of the last interval.
     pub(super) last: Micros,
     interval: Interval,
+    /// When the last commit ended.
+    last_commit: Micros,
     /// Two estimates in rows per microsecond. The higher one follows a load that has just begun, but also each burst.
     higher_demand: f32,
     lower_demand: f32,
     /// The total weight of the samples in the lower one, from 0 to 1. It corrects for the start of that estimate at 0.
     weight: f32,
-    /// The time since the last interval with a low and steady latency, and the rows that were written in it.
+    /// The time since the last interval that has shown the demand, and the rows that were written in it.
     slow_time: f32,
     written: f32,
 }
@@ -55,11 +61,13 @@ struct Interval {
     commits: u64,
     rows: u64,
     total_latency: Micros,
+    has_idled: bool,
 }
 
 impl MeanLatency {
     #[inline]
     pub(super) fn record(&mut self, now: Micros, latency: Micros, rows: u16, baseline: Micros) {
+        self.interval.has_idled |= now > replace(&mut self.last_commit, now) + MIN_IDLE + latency;
         self.interval.commits += 1;
         self.interval.rows += u64::from(rows.min(MAX_ROWS));
         self.interval.total_latency += latency;
@@ -71,12 +79,14 @@ impl MeanLatency {
     /// A drain lowers the throughput on purpose, so its interval does not count.
     pub(super) fn record_in_drain(&mut self, now: Micros, latency: Micros) {
         self.lowest = self.lowest.min(latency);
+        self.last_commit = now;
         self.interval = Interval { began: now, ..Interval::default() };
     }
 
     /// Whether the slow commits have written far more than the demand. Working off a backlog does not count.
     pub(super) fn has_load_risen(&self) -> bool {
-        self.written > self.higher_demand * (RISEN * self.slow_time + BURST_PERIOD) + BURST_ROWS
+        let expected = self.higher_demand * (RISEN * self.slow_time + BURST_PERIOD) + BURST_ROWS;
+        self.written > expected && !self.interval.has_idled
     }
 
     /// Forgets the demand, so that the throughput of a flood cannot open the window.
@@ -101,7 +111,7 @@ impl MeanLatency {
         let is_rising = previous > 0 && self.last > previous * 5 / 4 + MIN_RISE;
         // A baseline that includes the queue of a flood must not make that flood the demand either.
         let is_low = self.last < TARGET_MICROS.min(TARGET_MICROS / 2 + 2 * baseline);
-        if is_low && !is_rising {
+        if is_low && !is_rising || interval.has_idled {
             let average =
                 |old: f32, period: f32| throughput + (old - throughput) * libm::expf(-self.slow_time / period);
             self.higher_demand =

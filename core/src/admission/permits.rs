@@ -42,8 +42,8 @@ pub(super) struct Permits {
     throughput: Throughput,
     /// The latency of its reads, which depends on the query. That of commits is the member's.
     reads: Latency,
-    /// The latency of its last success.
-    pub(super) last_latency: Micros,
+    /// The latency of the last of them.
+    pub(super) last_read: Micros,
     /// It takes part in the latest drain.
     drains: bool,
 }
@@ -70,7 +70,7 @@ impl Permits {
             has_committed: false,
             throughput: Throughput::default(),
             reads: Latency::default(),
-            last_latency: 0,
+            last_read: 0,
             drains: false,
         }
     }
@@ -178,12 +178,11 @@ impl Permits {
         self.uncount_overtaken(now, grant, outcome, window);
         match outcome {
             WorkOutcome::Succeeded { .. } if grant.is_read => {
-                self.last_latency = latency;
                 // No drain corrects this baseline, so it must not jump during a flood.
                 self.reads.record(now, latency, grant.is_prompt);
+                self.last_read = latency;
             }
             WorkOutcome::Succeeded { rows } => {
-                self.last_latency = latency;
                 let samples = if replace(&mut self.has_committed, true) { ROW_SAMPLES } else { 1.0 };
                 self.mean_rows += (f32::from(rows.max(1)) - self.mean_rows) / samples;
                 window.record_commit(now, self.class, latency, rows);

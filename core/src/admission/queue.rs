@@ -224,7 +224,7 @@ impl<T> Queue<T> {
         let next = match self.class {
             _ if !self.has_room(now, window) => Next::Probe,
             Class::Activation => Next::Newest,
-            _ if self.oldest_call_is_late(now) => Next::Newest,
+            _ if self.oldest_read_is_late(now) => Next::Newest,
             _ => Next::Oldest,
         };
         let waiter = self.waiters.pop(next)?;
@@ -384,7 +384,7 @@ impl<T> Queue<T> {
                 window.baseline.note_excess();
             }
             // The first round of reads may have ended while their permits were still growing.
-            let is_certain = self.is_saturated(now) || self.overload.is_some() || self.oldest_call_is_late(now);
+            let is_certain = self.is_saturated(now) || self.overload.is_some() || self.oldest_read_is_late(now);
             if self.class != Class::Background && (!self.is_read || is_certain) {
                 self.decide_overload(now, latency.min(2 * long_target), shed);
             }
@@ -422,11 +422,11 @@ impl<T> Queue<T> {
             && (self.class != Class::Activation || are_recent())
     }
 
-    /// If all calls began too late, none would succeed until a round has shown the overload. They are not shed for
-    /// this, because the last one may have waited for a lock or a stall that has just ended.
-    fn oldest_call_is_late(&self, now: Micros) -> bool {
-        let oldest = self.waiters.fresh().next().filter(|_| self.class == Class::Call);
-        oldest.and_then(|waiter| waiter.deadline).is_some_and(|it| it.is_too_close(now, self.permits.last_latency))
+    /// A read is cancelled at its deadline. If all began too late, none would succeed, and no round would end. They are
+    /// not shed for this, because the last read may have waited for a lock that has just been released.
+    fn oldest_read_is_late(&self, now: Micros) -> bool {
+        let oldest = self.waiters.fresh().next().filter(|waiter| waiter.is_read && self.class == Class::Call);
+        oldest.and_then(|waiter| waiter.deadline).is_some_and(|it| it.is_too_close(now, self.permits.last_read))
     }
 
     fn allows_burst(&self, now: Micros, deadline: Option<Deadline>, window: &Window) -> bool {

@@ -448,19 +448,6 @@ fn flood_leaves_more_than_half_to_another_method() {
 }
 
 #[test]
-fn newest_call_goes_first_while_the_oldest_would_be_late() {
-    let mut controller = Controller::default();
-    let grants = fill(&mut controller, 0, &call("add", 0));
-    controller.request(at(0), &call("add", 0), 0, "oldest");
-    controller.request(at(3_000), &call("add", 3_000), 0, "newest");
-    for grant in grants {
-        controller.finish(at(3_000), grant, ONE_ROW);
-    }
-    let order = Vec::from_iter(from_fn(|| controller.poll(at(3_000))).map(|(name, grant)| (name, grant.is_some())));
-    assert_eq!(order, [("newest", true), ("oldest", true)]);
-}
-
-#[test]
 fn pause_raises_only_the_target_of_calls() {
     let mut controller = Controller::default();
     for (begin, end) in [(0, 5), (5, 10), (10, 1_010)] {
@@ -671,6 +658,17 @@ fn beginning_of_a_flood_is_no_demand() {
 #[test]
 fn flood_that_meets_a_new_member_is_no_demand() {
     assert_eq!(suspicion_after([(200, 600); 6].into_iter().chain([(100, 1_200); 4])), 0);
+}
+
+#[test]
+fn burst_that_was_served_is_a_demand() {
+    let mut baseline = baseline::Baseline::default();
+    baseline.record(10_000, 10_000, 1);
+    for commit in 1..=250 {
+        baseline.record(1_000_000 + 4_000 * commit, 10_000 + 1_500 * commit, 1);
+    }
+    baseline.record(4_900_000, 900_000, 1);
+    assert_eq!(baseline.suspected, 900_000);
 }
 
 #[test]

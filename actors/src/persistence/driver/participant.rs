@@ -7,7 +7,7 @@ mod wait;
 use std::mem::take;
 use std::sync::{Arc, Weak};
 
-use gristmill_core::transaction::atomic::{Answer, PartOptions, PassBack, Returned, Stage};
+use gristmill_core::transaction::atomic::{Answer, Mode, PartOptions, PassBack, Returned, Stage};
 use gristmill_core::transaction::recovery::Durability;
 use gristmill_core::transaction::{AtomicKeys, TurnOutcome, Verdict};
 use gristmill_messages::Payload;
@@ -228,7 +228,8 @@ impl Participant<'_> {
         let rows = write.as_deref().map_or(0, rows_of).max(1) * (1 + call.later_parts.len());
         call.results.push(result.data());
         let answer = Next::new(self.backend, self.pipeline, mode, message, caller).pass_on(call, write).await;
-        permit.finish(matches!(answer, Ok(Ok(_))), rows);
+        // A duplicate has only read its answer, so its latency is not that of a commit.
+        permit.finish(mode != Mode::Duplicate && matches!(answer, Ok(Ok(_))), rows);
         let answer = match answer {
             Ok(answer) => answer,
             Err(in_doubt) if mode.needs_fence() => {

@@ -331,7 +331,12 @@ impl Driver {
         let commits = inner.machine.turn_commits(transaction.as_deref().filter(|_| !has_failed));
         let mut held = inner.permit.take();
         let delayed = self.take_if_delayed(&mut held).filter(|_| commits);
-        let permit = if commits { TurnPermit::for_commit(&self.backend, held, message) } else { TurnPermit::default() };
+        // A reply without a commit would look like one without latency.
+        let permit = if commits && inner.machine.stores(&outcome) {
+            TurnPermit::for_commit(&self.backend, held, message)
+        } else {
+            TurnPermit::default()
+        };
         if let Some(flusher) = self.flusher().filter(|_| commits) {
             drop(inner);
             // After an error, the machine fails the turn.

@@ -99,3 +99,9 @@ fn member_with_a_small_share_serves_healthy_calls() {
 fn flood_of_slow_queries_stays_shed() {
     run_seeds(802_103..802_104);
 }
+
+#[test]
+#[ignore = "long"]
+fn flood_of_atomic_calls_ends_a_suspicion() {
+    run_seeds(851_012..851_013);
+}

@@ -157,6 +157,16 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         batch.waiters.push((caller, Verdict::Confirmed));
     }
 
+    /// Whether a turn that [commits](Self::turn_commits) still does so if it ends like this.
+    #[must_use]
+    pub fn stores(&self, outcome: &TurnOutcome) -> bool {
+        match outcome {
+            TurnOutcome::Returned { .. } | TurnOutcome::Rejected(_) => true,
+            TurnOutcome::Failed(_) => matches!(self.running.as_deref(), Some(Cause::Durable(_))),
+            TurnOutcome::Interrupted => false,
+        }
+    }
+
     pub(super) fn end_turn(
         &mut self,
         caller: C,

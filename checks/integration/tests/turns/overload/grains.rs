@@ -43,6 +43,10 @@ impl Counter {
         sleep(time).await;
     }
 
+    pub(super) fn fail(&mut self) -> Result<(), CallError> {
+        Err(CallError::failed("the provider is down"))
+    }
+
     pub(super) fn announce_pause(&mut self, turn: &Turn<Self>, time: Duration) {
         turn.publish(&PAUSES, &time);
     }

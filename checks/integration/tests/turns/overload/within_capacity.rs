@@ -32,6 +32,35 @@ async fn assert_burst_is_served(model: Model, form: Form, calls: u32) {
     Load::new(&fixture, form, calls).await.burst(calls).await.assert_success(100);
 }
 
+/// Makes another call five times a second, which ends without a commit.
+async fn assert_slow_commits_are_served_beside(call: impl AsyncFn(&Fixture)) {
+    let fixture = Fixture::start(Model::Batches(700 * MILLISECOND)).await;
+    let load = Load::new(&fixture, Form::Plain, 200).await;
+    let others = async {
+        for _ in 0..60 {
+            tokio::join!(call(&fixture), sleep(200 * MILLISECOND));
+        }
+    };
+    load.open_loop(100.0, others).await.assert_success(100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_calls_with_a_key_are_no_fast_commits() {
+    assert_slow_commits_are_served_beside(async |fixture| {
+        fixture.counter(1_000).fail().once("key").await.unwrap_err();
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn duplicates_of_an_atomic_call_are_no_fast_commits() {
+    assert_slow_commits_are_served_beside(async |fixture| {
+        let parts = (fixture.counter(1_000).add(0), fixture.counter(1_001).add(0));
+        fixture.context().atomically(parts).once("key").await.unwrap();
+    })
+    .await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn batched_commits_of_150_ms_cause_no_fence() {
     assert_no_fence(Model::Batches(150 * MILLISECOND)).await;
