@@ -15,9 +15,9 @@
 //! 3. **Background work** has a shorter target, so a backlog adds little latency to calls. It may always write as many
 //!    rows as calls do, so calls cannot starve it.
 //! 4. **Each kind and method has a queue.** A free permit goes to the class that holds fewer rows, and there to the
-//!    queue that holds the fewest. Those of an overloaded queue count twice. A queue gets between half and twice the
-//!    permits that its own throughput justifies. Reads are limited by that throughput alone. Slow SQL therefore neither
-//!    blocks other methods nor uses their window.
+//!    queue that holds the fewest. The rows of an overloaded queue count twice. A queue gets between half and twice
+//!    the permits that its own throughput justifies. Reads are limited by that throughput alone. Slow SQL therefore
+//!    neither blocks other methods nor uses their window.
 //! 5. **Work that is stuck does not count**, once later work has overtaken it. A queue that gets no permit admits a
 //!    probe at least once a second. So a locked row or a dead shard delays only its own grains.
 //! 6. **A call waits for as long as it can meet its deadline**, so bursts and failovers fail no call. Once a call

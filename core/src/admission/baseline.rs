@@ -111,7 +111,8 @@ impl Baseline {
     }
 
     /// Whether slow work that began at this time may have waited in the backend's queue. An atomic call waits there
-    /// several times, so other commits overtake it. That proves nothing unless these are fast.
+    /// several times, so other commits overtake it. That proves nothing unless the recent commits and those of the last
+    /// interval are fast.
     pub(super) fn may_have_queued(&self, since: Micros) -> bool {
         !self.has_overtaken(since) || self.recent.max(self.mean.last) >= TARGET_MICROS / 2
     }

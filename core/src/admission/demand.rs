@@ -1,5 +1,5 @@
 //! Compares the throughput of slow commits with the *demand*, which is the throughput while they were fast. A burst
-//! counts too, once it has been served.
+//! also counts as demand once it has been served.
 //!
 //! Commits that grow slower gradually, or whose latency varies, cause no [jump](super::estimate::Latency). But they
 //! fall behind the demand, whereas a flood exceeds it. A backend that has lost capacity falls behind too, so the result
@@ -28,7 +28,7 @@ const RISEN: f32 = 1.25;
 const BURST_PERIOD: f32 = 1_000_000.0;
 const BURST_ROWS: f32 = 32.0;
 
-/// A longer time without a commit in flight shows that the earlier load has been served.
+/// If no commit is in flight for longer than this, the earlier load has been served.
 const MIN_IDLE: Micros = 250_000;
 
 /// The time constants of the demand, in microseconds.
@@ -49,7 +49,7 @@ pub(super) struct MeanLatency {
     lower_demand: f32,
     /// The total weight of the samples in the lower one, from 0 to 1. It corrects for the start of that estimate at 0.
     weight: f32,
-    /// The time since the last interval that has shown the demand, and the rows that were written in it.
+    /// The time since the demand was last updated, and the rows that were written in that time.
     slow_time: f32,
     written: f32,
 }
@@ -61,6 +61,7 @@ struct Interval {
     commits: u64,
     rows: u64,
     total_latency: Micros,
+    /// It includes a gap of more than [`MIN_IDLE`] without a commit in flight.
     has_idled: bool,
 }
 
@@ -83,7 +84,8 @@ impl MeanLatency {
         self.interval = Interval { began: now, ..Interval::default() };
     }
 
-    /// Whether the slow commits have written far more than the demand. Working off a backlog does not count.
+    /// Whether the slow commits have written far more than the demand. Working off a backlog does not count, and
+    /// nor does a burst that has been served.
     pub(super) fn has_load_risen(&self) -> bool {
         let expected = self.higher_demand * (RISEN * self.slow_time + BURST_PERIOD) + BURST_ROWS;
         self.written > expected && !self.interval.has_idled

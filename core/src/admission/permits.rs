@@ -26,7 +26,8 @@ const NEARLY: f32 = 0.8;
 #[derive(Debug)]
 pub(super) struct Permits {
     class: Class,
-    /// The timeout of the latest request. Loads use it too, because they do not know the deadlines of their callers.
+    /// The timeout of the latest request, which sets the period, the length of rounds and the interval of probes. Loads
+    /// use it too, because they do not know the deadlines of their callers.
     pub(super) timeout: u32,
     /// The grants from the oldest one that still counts. `None` for one that does not. The oldest is dropped when it
     /// is overtaken, or at the latest when its operation times out.
@@ -93,14 +94,14 @@ impl Permits {
         let part =
             if self.class == Class::Background { window.background_target() as f32 / period as f32 } else { 1.0 };
         let is_guaranteed = in_flight <= own * part / 2.0;
-        is_guaranteed || in_flight < floor_for(period) + 2.0 * own && window.has_room(now, self.class)
+        is_guaranteed || in_flight < self.upper_bound(own, period, window) && window.has_room(now, self.class)
     }
 
     /// The permits that it would get if it kept asking, unless it already has nearly as many.
     pub(super) fn unused_share(&self, now: Micros, window: &mut Window) -> usize {
         let held = *window.held_by(self.class);
-        let period = window.allowed_latency(Class::Call, LONG_TIMEOUT);
-        let bound = floor_for(period) + 2.0 * self.throughput.returned_in(now, period);
+        let period = self.period(false, window);
+        let bound = self.upper_bound(self.throughput.returned_in(now, period), period, window);
         let share = bound.min(held.rows as f32 / held.queues.max(1) as f32 / self.mean_rows);
         if (self.in_flight as f32) < NEARLY * share { share as usize } else { 0 }
     }
@@ -111,8 +112,15 @@ impl Permits {
         raised(wanted, if is_read { self.reads.lowest } else { window.baseline.measured })
     }
 
+    /// The most permits for commits, if its throughput justifies `own`. Twice as many would make them late if the
+    /// baseline already takes much of the timeout.
+    fn upper_bound(&self, own: f32, period: Micros, window: &Window) -> f32 {
+        let has_time = 2 * window.allowed_latency(self.class, self.timeout) <= self.timeout.into();
+        floor_for(period) + if has_time { 2.0 * own } else { own }
+    }
+
     /// The time over which its throughput is measured. A suspicion extends it only as far as its timeout allows.
-    /// Otherwise a wrong one would let in more commits than can end in time.
+    /// Otherwise a wrong suspicion would admit more commits than can finish in time.
     #[inline]
     fn period(&self, is_read: bool, window: &Window) -> Micros {
         self.allowed_latency(self.timeout, is_read, window).max(self.target(TARGET_MICROS, is_read, window))
@@ -128,14 +136,18 @@ impl Permits {
         }
     }
 
-    /// Whether a success has waited in a queue of the backend for a good part of its target. The target of
-    /// background work can be less than twice the baseline, so its threshold is halfway between the two.
+    /// Whether a success has waited in a queue of the backend for a good part of its target. The commits of a flood
+    /// take about as long as the target, so their threshold is below it even if the baseline has raised that. It is
+    /// lower during an overload, which must not end while the flood lasts.
     #[inline]
-    pub(super) fn is_slow(&self, now: Micros, grant: Grant, window: &Window) -> bool {
-        let threshold = if self.class == Class::Background && !grant.is_read {
-            window.baseline.measured.midpoint(window.background_target())
-        } else {
-            self.target(target_of_class(self.class).min(target_of(grant.timeout)) / 2, grant.is_read, window)
+    pub(super) fn is_slow(&self, now: Micros, grant: Grant, is_overloaded: bool, window: &Window) -> bool {
+        let half_of_target = target_of_class(self.class).min(target_of(grant.timeout)) / 2;
+        let baseline = window.baseline.measured;
+        let threshold = match self.class {
+            _ if grant.is_read => self.target(half_of_target, true, window),
+            Class::Background => baseline.midpoint(window.background_target()),
+            _ if is_overloaded => raised(half_of_target, baseline * 3 / 4),
+            _ => raised(half_of_target, baseline * 7 / 8),
         };
         grant.latency(now) >= threshold
     }
@@ -239,7 +251,7 @@ impl Permits {
         self.rows_in_flight = rows;
     }
 
-    /// The largest fraction of a permit that the return of this one can add to the throughput.
+    /// The most that returning this permit can add to the throughput, as a fraction of a permit.
     #[inline]
     fn weight(&self, latency: f32, target: f32, grant: Grant, outcome: WorkOutcome) -> f32 {
         match outcome {

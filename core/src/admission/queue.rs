@@ -4,8 +4,8 @@
 //! | --- | --- | --- | --- |
 //! | *limited* | it has waiters or no room, or is congested | none of these holds | work requests its permit first |
 //! | *congested* | a slow success while it is limited | 10 s later | suspended permits still count |
-//! | *saturated* | a [round](Round) that counts, unless it works off a burst | two rounds later | it drains, and allows no bursts |
-//! | *overloaded* | a second one, if a call would be late | it is idle, or a round sheds little | it keeps few waiters |
+//! | *saturated* | a [round](Round) counts, except in a burst | two rounds later | it drains, and allows no bursts |
+//! | *overloaded* | a round counts, and a call would be late | it is idle, or sheds little | it keeps few waiters |
 //!
 //! A drain extends the last two states.
 
@@ -39,8 +39,8 @@ const MAX_ROUND_TARGETS: Micros = 6;
 /// The time that a drain takes from the rounds.
 const DRAIN_TIME: Micros = 2_000_000;
 
-/// The rows of an overloaded queue count this many times in its rank. A member's part of the backend varies during a
-/// flood, so an equal share of it can be too little for another queue.
+/// The factor for the rows of an overloaded queue in its rank. During a flood, a member's share of the backend varies,
+/// so half of that share can be too little for another queue.
 const OVERLOADED_WEIGHT: u32 = 2;
 
 /// A queue counts as congested for this long after a slow success at its limit.
@@ -152,8 +152,8 @@ impl<T> Queue<T> {
         self.is_saturated(now) && self.round.was_limited(now) && is_queueing
     }
 
-    /// Whether the suspected baseline is more than its timeout lets it follow. Its waits then neither refute that
-    /// suspicion, nor show a lack of capacity. This ends when the baseline has been measured.
+    /// Whether an estimate of the baseline exceeds the latency that its timeout allows. Its waits then neither refute a
+    /// suspicion, nor show a lack of capacity. A measured baseline raises the allowed latency.
     pub(super) fn waits_at_any_capacity(&self, window: &Window) -> bool {
         !self.is_read && window.baseline.highest() > window.allowed_latency(Class::Call, self.permits.timeout)
     }
@@ -261,7 +261,7 @@ impl<T> Queue<T> {
         if self.permits.in_flight == 0 && self.waiting() == 0 {
             self.overload = None;
         }
-        let is_slow = self.permits.is_slow(now, grant, window);
+        let is_slow = self.permits.is_slow(now, grant, self.overload.is_some(), window);
         self.round.slow += if is_slow { 1 } else { -1 };
         is_slow
     }

@@ -14,8 +14,8 @@ const MAX_SHORT_WAIT: Micros = 250_000;
 /// a long timeout.
 const MIN_WAIT_DIVISOR: Micros = 5;
 
-/// A queue stays overloaded for this long after a round in which it was, or for three times the latency of its work. One
-/// round of slow work has few samples, so it must not end the overload alone.
+/// An overload lasts for this long after its last round, or for three times the latency if that is longer. A round of
+/// slow work has few samples, so a single one must not end the overload.
 const OVERLOAD_LIFETIME: Micros = 2_500_000;
 
 /// The part of a round for which a saturated queue has waiters, in percent. It has them less often if its excess is

@@ -139,7 +139,7 @@ impl Flood {
             while let Some(entry) = self.in_flight.first_entry().filter(|entry| entry.key().0 <= self.now) {
                 let grant = entry.remove();
                 self.controller.finish(now, grant, ONE_ROW);
-                latencies.extend((self.now > end - 4_000).then_some(self.now - grant.began / 1_000));
+                latencies.extend((self.now + 4_000 > end).then_some(self.now - grant.began / 1_000));
             }
             let work = call("add", self.now);
             let requests = [(); 3].map(|()| self.controller.request(now, &work, 0, "add"));
@@ -158,6 +158,35 @@ impl Flood {
 fn lasting_flood_does_not_raise_the_baseline() {
     let (commits, latency) = Flood::default().run(60, |_| 0);
     assert!(commits > 3_900 && latency < 600, "{commits} commits, {latency} ms");
+}
+
+#[test]
+fn flood_of_slow_commits_stays_overloaded() {
+    let mut flood = Flood::default();
+    flood.run(25, |_| 400);
+    let is_overloaded = |_: &u64| {
+        flood.run(1, |_| 400);
+        flood.controller.is_overloaded(at(flood.now), &call("add", flood.now))
+    };
+    assert_eq!((0..30).filter(is_overloaded).count(), 30);
+}
+
+#[test]
+fn queue_gets_fewer_permits_if_its_timeout_is_tight() {
+    let permits = |timeout: u64| {
+        let mut controller = Controller::default();
+        let urgent = |now| Work { deadline: Some(Deadline::new(at(now), at(now + timeout))), ..call("urgent", now) };
+        for now in (0..4_000).step_by(100) {
+            let works = [urgent(now); 50].into_iter().chain([call("add", now); 200]);
+            for grant in Vec::from_iter(works.map(|work| controller.force(at(now), &work))) {
+                controller.finish(at(now + 100), grant, ONE_ROW);
+            }
+        }
+        // An older permit rules out a burst.
+        controller.force(at(4_000), &urgent(4_000));
+        fill(&mut controller, 4_030, &urgent(4_030)).len()
+    };
+    assert!(permits(300) < permits(400) * 2 / 3, "{} and {}", permits(300), permits(400));
 }
 
 #[test]
@@ -660,15 +689,18 @@ fn flood_that_meets_a_new_member_is_no_demand() {
     assert_eq!(suspicion_after([(200, 600); 6].into_iter().chain([(100, 1_200); 4])), 0);
 }
 
+/// The bursts end at different points of an interval.
 #[test]
-fn burst_that_was_served_is_a_demand() {
-    let mut baseline = baseline::Baseline::default();
-    baseline.record(10_000, 10_000, 1);
-    for commit in 1..=250 {
-        baseline.record(1_000_000 + 4_000 * commit, 10_000 + 1_500 * commit, 1);
+fn served_burst_does_not_end_a_suspicion() {
+    for burst in 120..=250 {
+        let mut baseline = baseline::Baseline::default();
+        baseline.record(10_000, 10_000, 1);
+        for commit in 1..=burst {
+            baseline.record(1_000_000 + 4_000 * commit, 10_000 + 1_500 * commit, 1);
+        }
+        baseline.record(4_900_000, 900_000, 1);
+        assert_eq!(baseline.suspected, 900_000, "{burst} commits");
     }
-    baseline.record(4_900_000, 900_000, 1);
-    assert_eq!(baseline.suspected, 900_000);
 }
 
 #[test]
@@ -698,6 +730,19 @@ fn only_fast_commits_show_that_overtaken_work_has_not_queued() {
         baseline.may_have_queued(1_000_000)
     };
     assert_eq!([50_000, 300_000].map(may_have_queued), [false, true]);
+}
+
+#[test]
+fn one_fast_batch_does_not_show_that_the_queue_has_ended() {
+    let mut baseline = baseline::Baseline::default();
+    baseline.advance(2_100_000);
+    for latency in [400_000; 8] {
+        baseline.record(2_000_000, latency, 1);
+    }
+    for latency in [100_000; 20] {
+        baseline.record(2_100_000, latency, 1);
+    }
+    assert!(baseline.has_overtaken(1_000_000) && baseline.may_have_queued(1_000_000));
 }
 
 #[test]

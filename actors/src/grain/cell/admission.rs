@@ -189,8 +189,9 @@ impl Cell {
             Err(Urgency::AtomicPart) if admission.is_overloaded(work) => None,
             Err(_) => Some(admission.force_acquire(work)),
         };
-        // The queue of its queries may have filled during the wait.
-        let Some(permit) = permit.filter(|_| !sheds_for_queries(driver, work)) else {
+        // The queue for the method's queries may have filled during the wait.
+        let is_shed = permit.is_some() && sheds_for_queries(driver, work);
+        let Some(permit) = permit.filter(|_| !is_shed) else {
             self.take_caller().reply.fail(driver.backend.failure_of_shed_call());
             return false;
         };

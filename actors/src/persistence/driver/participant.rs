@@ -229,7 +229,8 @@ impl Participant<'_> {
         call.results.push(result.data());
         let answer = Next::new(self.backend, self.pipeline, mode, message, caller).pass_on(call, write).await;
         // A duplicate has only read its answer, so its latency is not that of a commit.
-        permit.finish(mode != Mode::Duplicate && matches!(answer, Ok(Ok(_))), rows);
+        let has_run = matches!(&answer, Ok(Ok(reply)) if reply.message != ReservedReply::Stored.name());
+        permit.finish(has_run && mode != Mode::Duplicate, rows);
         let answer = match answer {
             Ok(answer) => answer,
             Err(in_doubt) if mode.needs_fence() => {

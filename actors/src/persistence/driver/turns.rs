@@ -331,7 +331,7 @@ impl Driver {
         let commits = inner.machine.turn_commits(transaction.as_deref().filter(|_| !has_failed));
         let mut held = inner.permit.take();
         let delayed = self.take_if_delayed(&mut held).filter(|_| commits);
-        // A reply without a commit would look like one without latency.
+        // Admission control must not count a reply without a commit as a commit with no latency.
         let permit = if commits && inner.machine.stores(&outcome) {
             TurnPermit::for_commit(&self.backend, held, message)
         } else {

@@ -272,7 +272,8 @@ async fn deliver(
     let done = storage.replace_reminder(&grain, &reminder.method, Some(reminder.version), next);
     let done = timeout(LEASE_DURATION, done).await;
     if let Some(permit) = permit {
-        permit.finish(matches!(done, Ok(Ok(()) | Err(StorageError::StaleWriter))));
+        // A stale write changes no row, so it is faster than a commit.
+        permit.finish(matches!(done, Ok(Ok(()))));
     }
     match done {
         // A stale write means that the grain has replaced the reminder in the meantime.

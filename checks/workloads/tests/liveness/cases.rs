@@ -1,4 +1,4 @@
-//! Fixed scenarios with one member, most of which were seen on PostgreSQL, and seeds that have found a fault.
+//! Fixed scenarios with one member, most of which were seen on PostgreSQL, and seeds that have found a defect.
 
 use std::ops::Range;
 use std::time::Duration;

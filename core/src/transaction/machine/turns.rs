@@ -157,12 +157,13 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         batch.waiters.push((caller, Verdict::Confirmed));
     }
 
-    /// Whether a turn that [commits](Self::turn_commits) still does so if it ends like this.
+    /// Whether this outcome is stored, for a turn that [commits](Self::turn_commits). A failure is stored only for a
+    /// durable call.
     #[must_use]
     pub fn stores(&self, outcome: &TurnOutcome) -> bool {
         match outcome {
             TurnOutcome::Returned { .. } | TurnOutcome::Rejected(_) => true,
-            TurnOutcome::Failed(_) => matches!(self.running.as_deref(), Some(Cause::Durable(_))),
+            TurnOutcome::Failed(_) => self.running_call().is_some(),
             TurnOutcome::Interrupted => false,
         }
     }

@@ -32,7 +32,7 @@ async fn assert_burst_is_served(model: Model, form: Form, calls: u32) {
     Load::new(&fixture, form, calls).await.burst(calls).await.assert_success(100);
 }
 
-/// Makes another call five times a second, which ends without a commit.
+/// Runs `call` up to five times a second beside slow commits. Its repetitions commit nothing.
 async fn assert_slow_commits_are_served_beside(call: impl AsyncFn(&Fixture)) {
     let fixture = Fixture::start(Model::Batches(700 * MILLISECOND)).await;
     let load = Load::new(&fixture, Form::Plain, 200).await;
@@ -45,7 +45,7 @@ async fn assert_slow_commits_are_served_beside(call: impl AsyncFn(&Fixture)) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failed_calls_with_a_key_are_no_fast_commits() {
+async fn failed_keyed_calls_do_not_count_as_fast_commits() {
     assert_slow_commits_are_served_beside(async |fixture| {
         fixture.counter(1_000).fail().once("key").await.unwrap_err();
     })
@@ -53,7 +53,7 @@ async fn failed_calls_with_a_key_are_no_fast_commits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn duplicates_of_an_atomic_call_are_no_fast_commits() {
+async fn atomic_duplicates_do_not_count_as_fast_commits() {
     assert_slow_commits_are_served_beside(async |fixture| {
         let parts = (fixture.counter(1_000).add(0), fixture.counter(1_001).add(0));
         fixture.context().atomically(parts).once("key").await.unwrap();

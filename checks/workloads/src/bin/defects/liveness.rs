@@ -39,7 +39,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "SheddingRenews",
         rule: "recovery",
         file: "core/src/admission/queue.rs",
-        text: "self.permits.is_slow(now, grant, window)",
+        text: "self.permits.is_slow(now, grant, self.overload.is_some(), window)",
         replacement: "$ON || $0",
     },
     Defect {
