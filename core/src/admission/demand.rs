@@ -19,7 +19,7 @@ const MAX_ROWS: u16 = 4;
 const MIN_RISE: Micros = 10_000;
 
 /// A throughput below this fraction of the lower demand comes with a jump, or else the backend has lost capacity.
-const COLLAPSED: f32 = 0.33;
+const COLLAPSED: f32 = 0.25;
 
 /// The load has risen if the throughput exceeds the demand by this factor.
 const RISEN: f32 = 1.25;
