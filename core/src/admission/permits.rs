@@ -136,9 +136,9 @@ impl Permits {
         }
     }
 
-    /// Whether a success has waited in a queue of the backend for a good part of its target. The commits of a flood
-    /// take about as long as the target, so their threshold is below it even if the baseline has raised that. It is
-    /// lower during an overload, which must not end while the flood lasts.
+    /// Whether a success has waited in a queue of the backend for a good part of its target. A commit that waits for
+    /// one batch takes up to twice the baseline, so less must not begin an overload. But the commits of a flood take
+    /// about that long too, so less continues one. The target of background work can be below twice the baseline.
     #[inline]
     pub(super) fn is_slow(&self, now: Micros, grant: Grant, is_overloaded: bool, window: &Window) -> bool {
         let half_of_target = target_of_class(self.class).min(target_of(grant.timeout)) / 2;
@@ -147,7 +147,7 @@ impl Permits {
             _ if grant.is_read => self.target(half_of_target, true, window),
             Class::Background => baseline.midpoint(window.background_target()),
             _ if is_overloaded => raised(half_of_target, baseline * 3 / 4),
-            _ => raised(half_of_target, baseline * 7 / 8),
+            _ => raised(half_of_target, baseline),
         };
         grant.latency(now) >= threshold
     }

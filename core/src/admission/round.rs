@@ -84,7 +84,7 @@ impl Round {
 
     /// The shortest timeout that a call will miss, or would at the end of the next round if the queue keeps growing.
     pub(super) fn missed_timeout<T>(&self, now: Micros, latency: Micros, waiters: &Waiters<T>) -> Option<Micros> {
-        let time_for = |calls: usize| calls as Micros * self.length(now) / self.admitted.max(1) + latency;
+        let time_for = |calls: usize| calls as Micros * self.length(now) / self.served() + latency;
         let calls = || waiters.iter().filter(|waiter| waiter.deadline.is_some());
         let deadlines = || waiters.iter().filter_map(|waiter| waiter.deadline);
         let growth = waiters.len().saturating_sub(self.waiters_at_start).min(calls().count());
@@ -96,12 +96,17 @@ impl Round {
         (longest_wait >= timeout / MIN_WAIT_DIVISOR).then_some(timeout)
     }
 
-    /// Keeps as many waiters as this round has admitted in a short wait.
+    /// Keeps as many waiters as this round has served in a short wait.
     pub(super) fn overload(&self, now: Micros, latency: Micros, timeout: Micros) -> Overload {
         let until = now + OVERLOAD_LIFETIME.max(3 * latency);
         let overload = Overload { until, max_waiters: 0, latency, timeout };
-        let max_waiters = (self.admitted.max(1) * overload.short_wait()).div_ceil(self.length(now));
+        let max_waiters = (self.served() * overload.short_wait()).div_ceil(self.length(now));
         Overload { max_waiters: max_waiters as usize, ..overload }
+    }
+
+    /// While the window shrinks, a queue admits fewer calls than the backend completes.
+    fn served(&self) -> u64 {
+        self.admitted.max(self.slow.max(1).unsigned_abs())
     }
 }
 

@@ -368,6 +368,21 @@ fn burst_that_fits_its_deadline_is_not_shed() {
 }
 
 #[test]
+fn shrinking_window_is_no_overload() {
+    let mut waiters = waiters::Waiters::new();
+    for number in 0..60 {
+        waiters.insert(number, Waiter::new(0, &call("add", 0), 0, ()));
+    }
+    let misses_deadline = |completed| {
+        let mut round = round::Round::begin(500_000, 60, false);
+        round.admitted = 10;
+        round.slow = completed;
+        round.missed_timeout(1_500_000, 1_000_000, &waiters).is_some()
+    };
+    assert_eq!([10, 50].map(misses_deadline), [true, false]);
+}
+
+#[test]
 fn slow_start_does_not_shed_a_burst_with_a_long_timeout() {
     let patient = |now| Work { deadline: Some(Deadline::new(at(now), at(now + 60_000))), ..call("add", now) };
     let mut member = Member::default();

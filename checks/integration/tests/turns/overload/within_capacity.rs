@@ -34,7 +34,7 @@ async fn assert_burst_is_served(model: Model, form: Form, calls: u32) {
 
 /// Runs `call` up to five times a second beside slow commits. Its repetitions commit nothing.
 async fn assert_slow_commits_are_served_beside(call: impl AsyncFn(&Fixture)) {
-    let fixture = Fixture::start(Model::Batches(700 * MILLISECOND)).await;
+    let fixture = Fixture::start(Model::Batches(400 * MILLISECOND)).await;
     let load = Load::new(&fixture, Form::Plain, 200).await;
     let others = async {
         for _ in 0..60 {
@@ -55,7 +55,7 @@ async fn failed_keyed_calls_do_not_count_as_fast_commits() {
 #[tokio::test(start_paused = true)]
 async fn atomic_duplicates_do_not_count_as_fast_commits() {
     assert_slow_commits_are_served_beside(async |fixture| {
-        let parts = (fixture.counter(1_000).add(0), fixture.counter(1_001).add(0));
+        let parts = (fixture.worker(0).add(0), fixture.worker(1).add(0));
         fixture.context().atomically(parts).once("key").await.unwrap();
     })
     .await;
