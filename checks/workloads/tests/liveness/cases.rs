@@ -105,3 +105,9 @@ fn flood_of_slow_queries_stays_shed() {
 fn flood_of_atomic_calls_ends_a_suspicion() {
     run_seeds(851_012..851_013);
 }
+
+#[test]
+#[ignore = "long"]
+fn slow_commits_beside_locked_rows_cause_no_shedding() {
+    run_seeds(872_860..872_861);
+}

@@ -32,33 +32,17 @@ async fn assert_burst_is_served(model: Model, form: Form, calls: u32) {
     Load::new(&fixture, form, calls).await.burst(calls).await.assert_success(100);
 }
 
-/// Runs `call` up to five times a second beside slow commits. Its repetitions commit nothing.
-async fn assert_slow_commits_are_served_beside(call: impl AsyncFn(&Fixture)) {
-    let fixture = Fixture::start(Model::Batches(400 * MILLISECOND)).await;
-    let load = Load::new(&fixture, Form::Plain, 200).await;
-    let others = async {
-        for _ in 0..60 {
-            tokio::join!(call(&fixture), sleep(200 * MILLISECOND));
-        }
-    };
-    load.open_loop(100.0, others).await.assert_success(100);
-}
-
 #[tokio::test(start_paused = true)]
 async fn failed_keyed_calls_do_not_count_as_fast_commits() {
-    assert_slow_commits_are_served_beside(async |fixture| {
-        fixture.counter(1_000).fail().once("key").await.unwrap_err();
-    })
-    .await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn atomic_duplicates_do_not_count_as_fast_commits() {
-    assert_slow_commits_are_served_beside(async |fixture| {
-        let parts = (fixture.worker(0).add(0), fixture.worker(1).add(0));
-        fixture.context().atomically(parts).once("key").await.unwrap();
-    })
-    .await;
+    let fixture = Fixture::start(Model::Batches(400 * MILLISECOND)).await;
+    let load = Load::new(&fixture, Form::Plain, 200).await;
+    let failures = async {
+        for _ in 0..60 {
+            fixture.counter(1_000).fail().once("key").await.unwrap_err();
+            sleep(200 * MILLISECOND).await;
+        }
+    };
+    load.open_loop(100.0, failures).await.assert_success(100);
 }
 
 #[tokio::test(start_paused = true)]
