@@ -85,6 +85,11 @@ impl Baseline {
         self.measured.max(self.latency.lowest).max(self.mean.lowest)
     }
 
+    /// Whether a stall has ended after this time. No commit has then succeeded for two targets.
+    pub(super) fn has_stalled_since(&self, time: Micros) -> bool {
+        self.latency.pause_since(time) > 2 * TARGET_MICROS.max(2 * self.measured)
+    }
+
     #[inline]
     pub(super) const fn calls_exceed_capacity(&self) -> bool {
         self.now < self.calls_exceed_until

@@ -62,6 +62,11 @@ impl Throughput {
 }
 
 impl Latency {
+    /// The longest recent pause, if it has ended after this time.
+    pub(super) const fn pause_since(&self, time: Micros) -> Micros {
+        if self.end_of_pause > time { self.pause } else { 0 }
+    }
+
     #[inline]
     pub(super) fn record(&mut self, now: Micros, latency: Micros, may_jump: bool) {
         let pause = latency.min(now - self.last_success.unwrap_or_default());

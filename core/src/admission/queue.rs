@@ -375,7 +375,9 @@ impl<T> Queue<T> {
         let long_target = target.max(TARGET_MICROS);
         let was_limited = self.round.was_limited(now);
         // A wrong suspicion raises the latency, which raises the suspicion again. So it may postpone only one round.
-        let is_outdated = !self.is_read && now - length < window.baseline.opens_until && !self.round.is_postponed;
+        let is_opening = now - length < window.baseline.opens_until;
+        let has_stalled = self.overload.is_none() && window.baseline.has_stalled_since(now - length);
+        let is_outdated = !self.is_read && (is_opening || has_stalled) && !self.round.is_postponed;
         if length <= MAX_ROUND_TARGETS * long_target && !is_outdated && was_limited {
             let is_burst = self.round.has_caught_up(self.waiting());
             let waits_for_backend = self.delays_commits() && window.baseline.may_have_queued(now - latency);

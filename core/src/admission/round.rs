@@ -36,7 +36,7 @@ pub(super) struct Round {
     pub(super) shed: u64,
     /// The most messages that have waited in a mailbox behind one of its waiters.
     pub(super) behind: usize,
-    /// The previous round would have counted, but a suspicion was opening the window.
+    /// The previous round would have counted, but it included a stall, or a suspicion was opening the window.
     pub(super) is_postponed: bool,
 }
 

@@ -289,6 +289,18 @@ fn flood_of_slow_queries_is_shed() {
 }
 
 #[test]
+fn call_that_has_begun_keeps_its_place_in_a_full_queue() {
+    let mut member = Member::default();
+    member.run(700, |member| member.offer(call("add", member.now), 10));
+    member.offer(call("add", member.now), 100);
+    let sheds = |is_admitted| {
+        let work = Work { is_admitted, ..call("add", member.now) };
+        member.controller.sheds(at(member.now), &work, 0)
+    };
+    assert_eq!([false, true].map(sheds), [true, false]);
+}
+
+#[test]
 fn queries_that_have_become_slow_are_shed() {
     let mut queries = Queries::new(8, 1_000);
     queries.run(5, 4, |begin| begin + 1);

@@ -111,3 +111,9 @@ fn flood_of_atomic_calls_ends_a_suspicion() {
 fn slow_commits_beside_locked_rows_cause_no_shedding() {
     run_seeds(872_860..872_861);
 }
+
+#[test]
+#[ignore = "long"]
+fn stall_in_a_flood_sheds_no_other_method() {
+    run_seeds(880_217..880_218);
+}
