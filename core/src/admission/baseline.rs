@@ -85,7 +85,7 @@ impl Baseline {
         self.measured.max(self.latency.lowest).max(self.mean.lowest)
     }
 
-    /// Whether a stall has ended after this time. No commit has then succeeded for two targets.
+    /// Whether a stall has ended after this time. A stall is a pause in successful commits of over twice the target.
     pub(super) fn has_stalled_since(&self, time: Micros) -> bool {
         self.latency.pause_since(time) > 2 * TARGET_MICROS.max(2 * self.measured)
     }

@@ -104,7 +104,8 @@ impl Round {
         Overload { max_waiters: max_waiters as usize, ..overload }
     }
 
-    /// While the window shrinks, a queue admits fewer calls than the backend completes.
+    /// The calls that it has admitted or completed, and at least one. While the window shrinks, a queue admits fewer
+    /// calls than the backend completes. `slow` is a lower bound for those.
     fn served(&self) -> u64 {
         self.admitted.max(self.slow.max(1).unsigned_abs())
     }
