@@ -122,7 +122,7 @@ impl Permits {
     /// The time over which its throughput is measured. A suspicion extends it only as far as its timeout allows.
     /// Otherwise a wrong suspicion would admit more commits than can finish in time.
     #[inline]
-    fn period(&self, is_read: bool, window: &Window) -> Micros {
+    pub(super) fn period(&self, is_read: bool, window: &Window) -> Micros {
         self.allowed_latency(self.timeout, is_read, window).max(self.target(TARGET_MICROS, is_read, window))
     }
 

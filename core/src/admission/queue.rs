@@ -32,9 +32,9 @@ const MAX_PROBE_INTERVAL: Micros = 1_000_000;
 const MAX_BURST: u32 = 512;
 const BURST_LENGTH: Micros = 25_000;
 
-/// A round that takes longer than this many targets has included a stall, or a time in which the backend was not the
-/// limit.
-const MAX_ROUND_TARGETS: Micros = 6;
+/// A round that takes longer than this many [periods](Permits::period) has included a stall, or a time in which the
+/// backend was not the limit. A wrong suspicion makes rounds long too, and only a round that counts can end it.
+const MAX_ROUND_PERIODS: Micros = 6;
 
 /// The time that a drain takes from the rounds.
 const DRAIN_TIME: Micros = 2_000_000;
@@ -60,6 +60,9 @@ pub(super) struct Queue<T> {
     /// Whether the latest request was for a read.
     is_read: bool,
     waiters: Waiters<T>,
+    /// More messages were in the mailbox of the latest request that was delayed. So the queue of a hot grain is not
+    /// idle between two of its calls.
+    expects_more: bool,
     /// The time of the latest input.
     advanced: Micros,
     /// When it last got a permit, or began to wait.
@@ -106,6 +109,7 @@ impl<T> Queue<T> {
             permits: Permits::new(work.class, timeout_of(work.deadline), first_grant),
             is_read: work.is_read,
             waiters: Waiters::new(),
+            expects_more: false,
             advanced: 0,
             served: 0,
             last_delay: None,
@@ -152,10 +156,15 @@ impl<T> Queue<T> {
         self.is_saturated(now) && self.round.was_limited(now) && is_queueing
     }
 
-    /// Whether an estimate of the baseline exceeds the latency that its timeout allows. Its waits then neither refute a
-    /// suspicion, nor show a lack of capacity. A measured baseline raises the allowed latency.
+    /// Whether an estimate of the baseline exceeds the latency that its timeout allows. Its waits then show no lack of
+    /// capacity. A measured baseline raises the allowed latency.
     pub(super) fn waits_at_any_capacity(&self, window: &Window) -> bool {
         !self.is_read && window.baseline.highest() > window.allowed_latency(Class::Call, self.permits.timeout)
+    }
+
+    /// Whether it has commits of calls in flight that can succeed if the estimates of the baseline are right.
+    pub(super) fn relies_on_baseline(&self, window: &Window) -> bool {
+        self.class == Class::Call && self.permits.rows_in_flight > 0 && !self.waits_at_any_capacity(window)
     }
 
     /// Loads do, whereas queries have connections of their own.
@@ -177,6 +186,7 @@ impl<T> Queue<T> {
             return None;
         }
         self.round.admitted += 1;
+        self.expects_more = false;
         Some(self.add(now, work.deadline, work.is_read, window))
     }
 
@@ -211,6 +221,7 @@ impl<T> Queue<T> {
             self.served = now;
         }
         self.last_delay = Some(now);
+        self.expects_more = waiter.behind > 0;
         self.round.behind = self.round.behind.max(waiter.behind);
         self.waiters.insert(number, waiter);
     }
@@ -246,6 +257,7 @@ impl<T> Queue<T> {
         let sheds = has_no_place && !work.is_admitted || overload.is_too_late(now, deadline);
         if sheds {
             self.round.shed += 1;
+            self.expects_more = behind > 0;
             self.last_delay = Some(now);
         }
         sheds
@@ -258,7 +270,7 @@ impl<T> Queue<T> {
         if outcome == WorkOutcome::Other {
             return false;
         }
-        if self.permits.in_flight == 0 && self.waiting() == 0 {
+        if self.permits.in_flight == 0 && self.waiting() == 0 && !self.expects_more {
             self.overload = None;
         }
         let is_slow = self.permits.is_slow(now, grant, self.overload.is_some(), window);
@@ -266,11 +278,12 @@ impl<T> Queue<T> {
         is_slow
     }
 
-    /// Adds the waiters that it sheds to `shed`.
+    /// Adds the waiters that it sheds to `shed`. A round can end a suspicion only if `may_refute` is set.
     pub(super) fn record_slow_success(
         &mut self,
         now: Micros,
         grant: Grant,
+        may_refute: bool,
         window: &mut Window,
         shed: &mut VecDeque<T>,
     ) {
@@ -278,7 +291,7 @@ impl<T> Queue<T> {
             self.congested_until = now + CONGESTION_LIFETIME;
         }
         if self.permits.drain_has_room(now, window).is_none() {
-            self.advance_round(now, grant.latency(now), window, shed);
+            self.advance_round(now, grant.latency(now), may_refute, window, shed);
         }
     }
 
@@ -366,7 +379,14 @@ impl<T> Queue<T> {
     }
 
     /// `latency` is that of a slow success.
-    fn advance_round(&mut self, now: Micros, latency: Micros, window: &mut Window, shed: &mut VecDeque<T>) {
+    fn advance_round(
+        &mut self,
+        now: Micros,
+        latency: Micros,
+        may_refute: bool,
+        window: &mut Window,
+        shed: &mut VecDeque<T>,
+    ) {
         let target = self.permits.target(target_of(self.permits.timeout), self.is_read, window);
         let length = self.round.length(now);
         if self.round.has_begun() && length < target + target.min(TARGET_MICROS) {
@@ -378,11 +398,11 @@ impl<T> Queue<T> {
         let is_opening = now - length < window.baseline.opens_until;
         let has_stalled = self.overload.is_none() && window.baseline.has_stalled_since(now - length);
         let is_outdated = !self.is_read && (is_opening || has_stalled) && !self.round.is_postponed;
-        if length <= MAX_ROUND_TARGETS * long_target && !is_outdated && was_limited {
+        let is_too_long = length > MAX_ROUND_PERIODS * self.permits.period(self.is_read, window);
+        if was_limited && !is_too_long && !is_outdated {
             let is_burst = self.round.has_caught_up(self.waiting());
             let waits_for_backend = self.delays_commits() && window.baseline.may_have_queued(now - latency);
-            if self.class != Class::Background && waits_for_backend && !is_burst && !self.waits_at_any_capacity(window)
-            {
+            if self.class != Class::Background && waits_for_backend && !is_burst && may_refute {
                 window.baseline.note_excess();
             }
             // The first round of reads may have ended while their permits were still growing.
@@ -434,7 +454,9 @@ impl<T> Queue<T> {
     fn allows_burst(&self, now: Micros, deadline: Option<Deadline>, window: &Window) -> bool {
         let has_just_begun = self.permits.oldest_since().is_some_and(|since| now - since < BURST_LENGTH);
         let is_urgent = self.class != Class::Background && deadline.is_some_and(|it| window.grows_too_slowly_for(it));
-        is_urgent && has_just_begun && self.permits.in_flight < MAX_BURST && !self.is_saturated(now)
+        // The backlog in the mailbox of a hot grain arrives all at once too, when its first call has got a permit.
+        let has_backlog = self.is_saturated(now) || self.last_delay.is_some_and(|last| now - last < BURST_LENGTH);
+        is_urgent && has_just_begun && !has_backlog && self.permits.in_flight < MAX_BURST
     }
 
     #[inline]

@@ -1,7 +1,7 @@
 use alloc::vec;
 use alloc::vec::Vec;
 use core::hash::BuildHasher as _;
-use core::iter::from_fn;
+use core::iter::{from_fn, repeat_n};
 use core::mem::take;
 
 use proptest::prelude::*;
@@ -462,6 +462,79 @@ fn calls_that_cannot_wait_for_slow_commits_are_no_overload() {
         let latency = if now < 2_000 { 10 } else { 1_200 };
         in_flight.extend(granted.into_iter().map(|grant| (now + latency, grant)));
         assert!(!controller.window.baseline.calls_exceed_capacity(), "at {now} ms");
+    }
+}
+
+/// One grain. It commits one batch at a time, and a row takes 5 ms.
+#[derive(Default)]
+struct HotGrain {
+    controller: Admission<()>,
+    timeout: u64,
+    /// The deadlines of the calls, here and below.
+    mailbox: VecDeque<u64>,
+    waiting: Option<(u64, WaiterId)>,
+    next_batch: Vec<(u64, Grant)>,
+    batch: Vec<(u64, Grant)>,
+    end_of_batch: u64,
+}
+
+impl HotGrain {
+    /// Returns the calls that succeed in this millisecond.
+    fn step(&mut self, now: u64, calls: usize) -> usize {
+        let committed = if self.end_of_batch <= now { take(&mut self.batch) } else { Vec::new() };
+        for (_, grant) in &committed {
+            self.controller.finish(at(now), *grant, ONE_ROW);
+            self.poll(now);
+        }
+        self.poll(now);
+        self.mailbox.extend(repeat_n(now + self.timeout, calls));
+        self.request(now);
+        if self.batch.is_empty() {
+            self.batch = take(&mut self.next_batch);
+            self.end_of_batch = now + 5 * self.batch.len() as u64;
+        }
+        committed.iter().filter(|(deadline, _)| now < *deadline).count()
+    }
+
+    fn poll(&mut self, now: u64) {
+        if let Some(((), grant)) = self.controller.poll(at(now)) {
+            let (deadline, _) = self.waiting.take().unwrap();
+            self.next_batch.extend(grant.map(|grant| (deadline, grant)));
+        }
+    }
+
+    fn request(&mut self, now: u64) {
+        if let Some((_, id)) = self.waiting.take_if(|(deadline, _)| *deadline <= now + 100) {
+            self.controller.cancel(at(now), id);
+        }
+        while self.waiting.is_none()
+            && let Some(end) = self.mailbox.pop_front()
+        {
+            let work = Work { deadline: Some(Deadline::new(at(end - self.timeout), at(end))), ..call("add", now) };
+            match self.controller.request(at(now), &work, self.mailbox.len(), ()) {
+                Decision::Granted(grant) => self.next_batch.push((end, grant)),
+                Decision::Queued(id) => self.waiting = Some((end, id)),
+                Decision::Shed => {}
+            }
+        }
+    }
+}
+
+/// The flood begins with a stall. The pause before a large batch looks like a slower backend, and the queue is empty between two calls.
+#[test]
+fn flood_of_a_hot_grain_keeps_its_goodput() {
+    for timeout in [1_000, 2_000, 5_000] {
+        for stall in [0, 1_000, 2_000, 4_000] {
+            let mut grain = HotGrain { timeout, ..HotGrain::default() };
+            let mut successes = Vec::new();
+            for now in 0..30_000 {
+                let calls = if now < 3_000 { usize::from(now % 6 == 0) } else { 2 };
+                successes.push(grain.step(now, calls));
+                grain.end_of_batch += if now == 3_000 { stall } else { 0 };
+            }
+            let goodput = successes[20_000..].iter().sum::<usize>() / 10;
+            assert!(goodput >= 160, "{goodput} of 200 per second, with {timeout} ms and a stall of {stall} ms");
+        }
     }
 }
 
