@@ -29,7 +29,6 @@ use gristmill_messages::{ClusterIdentity, MemberId};
 
 use crate::world::World;
 
-// proves CX-5.3, TG-5
 fn main() {
     let mut world = World::default();
     let ash = world.start("ash", &[]);

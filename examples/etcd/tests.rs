@@ -64,7 +64,6 @@ async fn eventually(what: &str, holds: impl AsyncFn() -> bool) {
     }
 }
 
-// proves CX-3.1
 #[tokio::test]
 async fn etcd_passes_the_suite() {
     let Some((_server, etcd)) = start_etcd().await else { return };
@@ -128,7 +127,6 @@ async fn a_client_catches_up_after_a_compaction() {
     }
 }
 
-// proves CX-3.2
 #[tokio::test]
 async fn a_start_fails_with_the_reason_if_etcd_is_silent() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -1,66 +1,54 @@
-//! The grain, its messages, and the configuration of both nodes.
+//! The grain and its protobuf messages.
 
-use gristmill::{ClusterConfig, ClusterContext, ConfigError, GrainContext, GrainError, RequestError};
+use gristmill::{Call, Grain, GrainContext, GrainError, Reply};
 
-/// The interface of the grain.
-#[gristmill::grain]
-trait Greeter {
-    async fn hello(&self, context: &GrainContext) -> Result<Greeting, GrainError>;
-}
-
-/// A virtual actor: callers address it by name, and the cluster activates it on demand.
+/// A virtual actor: callers address it by kind and name, and the cluster activates it on demand.
 #[derive(Default)]
-struct Polite;
+pub(crate) struct Greeter;
 
-impl Greeter for Polite {
-    async fn hello(&self, context: &GrainContext) -> Result<Greeting, GrainError> {
-        let name = context.identity().identity.clone();
-        Ok(Greeting { name, member: context.cluster().address().to_string() })
+impl Grain for Greeter {
+    /// Receives one message at a time, like `Receive` in protoactor-go.
+    async fn receive(&mut self, call: Call<'_>, context: &GrainContext) -> Result<Reply, GrainError> {
+        let Hello { from } = call.decode()?;
+        let text = format!("hello {from}, I am {}", context.identity().identity);
+        Reply::message(&Greeting { text, member: context.cluster().address().to_string() })
     }
 }
 
-/// Configures a member that hosts greeters. Without a seed, it forms a new cluster.
-pub(crate) fn config(seed: Option<&str>) -> Result<ClusterConfig, ConfigError> {
-    ClusterConfig::builder("two-node-example")
-        .listen("127.0.0.1:0")
-        .seeds(seed)
-        .kind(Polite::kind(Polite::default))
-        .build()
-}
-
-/// Calls the greeter with this name, and returns the address of its member.
-pub(crate) async fn greet(cluster: &ClusterContext, name: &str) -> Result<String, RequestError> {
-    let Greeting { name, member } = GreeterClient::new(cluster, name).hello().await?;
-    println!("hello {name}, says the greeter at {member}");
-    Ok(member)
-}
-
-/// Returns a name whose greeter is placed on `member`. Every node computes the same owner from the member list.
-pub(crate) fn name_at(cluster: &ClusterContext, member: &str) -> Option<&'static str> {
-    const NAMES: [&str; 16] = [
-        "ada", "bob", "carl", "dora", "emil", "fay", "gus", "hal", "ida", "jon", "kim", "leo", "mia", "ned", "olga",
-        "pia",
-    ];
-    let owner = |name: &str| cluster.owner(("greeter", name)).map(|owner| owner.address.to_string());
-    NAMES.into_iter().find(|name| owner(name).as_deref() == Some(member))
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Hello {
+    #[prost(string, tag = "1")]
+    pub(crate) from: String,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct Greeting {
+pub(crate) struct Greeting {
     #[prost(string, tag = "1")]
-    name: String,
+    pub(crate) text: String,
+    /// The address of the member that hosts the greeter.
     #[prost(string, tag = "2")]
-    member: String,
+    pub(crate) member: String,
 }
 
-/// The message of the topic. A published message must implement `prost::Name`.
+/// The message of the topic.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct News {
     #[prost(string, tag = "1")]
     pub(crate) text: String,
 }
 
+// A message is sent with its name. For a `.proto` file, prost-build generates these with `enable_type_names()`.
+impl prost::Name for Hello {
+    const PACKAGE: &str = "example";
+    const NAME: &str = "Hello";
+}
+
+impl prost::Name for Greeting {
+    const PACKAGE: &str = "example";
+    const NAME: &str = "Greeting";
+}
+
 impl prost::Name for News {
-    const PACKAGE: &'static str = "example";
-    const NAME: &'static str = "News";
+    const PACKAGE: &str = "example";
+    const NAME: &str = "News";
 }
