@@ -3,7 +3,8 @@
 //! It is the lowest latency of the last two periods. Under a lasting overload, even that would include a queue, and the
 //! target and the queue would then raise each other. So the queues that cause the load *drain* at the start of each
 //! period: their permits return, and one of them commits alone. The periods follow the wall clock, so that all members
-//! drain together. BBR measures the round-trip time like this (Cardwell et al., ACM Queue 14.5, 2016).
+//! drain together if their clocks agree within about 100 ms. BBR measures the round-trip time like this (Cardwell et
+//! al., ACM Queue 14.5, 2016).
 //!
 //! Healthy calls cannot wait for two periods. So a higher baseline is *suspected* at once if the latency
 //! [jumps](Latency), or if the [throughput falls](MeanLatency). That opens the window. A stall, a large batch or a loss

@@ -1,4 +1,38 @@
 //! Drives the [admission controller](gristmill_core::admission) of a member.
+//!
+//! Work gets its permit in one of two ways. It *acquires* one before it begins, if it always needs the backend or its
+//! method is at its limit. Otherwise it begins at once, and *forces* one when it uses the backend. So a change in
+//! memory reads only one atomic word.
+//!
+//! | work | where it waits | file |
+//! | --- | --- | --- |
+//! | a call, a one-way message, a tick, the first part of an atomic call | at the front of the mailbox | `grain/cell/admission.rs` |
+//! | an activation | before `on_activate` | the same |
+//! | the first query of a read or of a change in memory | in the query | `persistence/backend/admission.rs` |
+//! | a durable call, a message of a topic, a request of a job | outside the mailbox, also for the limits of its kind | `persistence/driver/background.rs` |
+//! | a scan of an inbox or a schedule | in its task | `persistence/driver/io.rs` |
+//! | a flush, except the last one of an activation | before it takes its snapshot | `persistence/driver/flusher.rs` |
+//! | a reminder | before its call, and again before it is marked as done | `system/storage/reminders.rs` |
+//! | the wake of an inactive grain | in a queue of the sender, without a permit | `persistence/wakes.rs` |
+//!
+//! A job's direct call waits in its target's mailbox, and the job retries it if its deadline passes.
+//!
+//! `persistence/driver/pipeline.rs` holds the permit of the running turn, and suspends it while the method waits. The
+//! commit then takes it. Background work that was suspended waits for a new permit before its commit, unless a direct
+//! call, a read or a drain would wait with it.
+//!
+//! A later part of an atomic call holds other grains, so it must not wait behind a call that has no permit. It passes
+//! the first parts of other atomic calls. Any other call begins at once, or is shed if its method is overloaded.
+//!
+//! An activation for background work has its own queue, if its grain is in `background_targets.rs`. The sender of a
+//! wake or of a durable topic's message puts it there, and a lookup passes that on to the owner. A member activates
+//! further grains for a backlog only while few of that kind wait for a permit. One that does not host the kind sees
+//! only the time that activations take. Other activations are served newest first, so a new caller renews the request
+//! of one that waits.
+//!
+//! Permits do not limit the CPU. `system/cpu.rs` measures the scheduling delay, and `cpu.rs` publishes whether calls
+//! are shed. A call checks that where it enters the member: in `request/delivery.rs`, `request/atomic.rs`,
+//! `system/remoting/router.rs` or `by_identity.rs` next to it.
 
 use std::hash::BuildHasher as _;
 use std::sync::atomic::{AtomicU64, Ordering};
