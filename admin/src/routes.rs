@@ -1,3 +1,18 @@
+//! The routes of the admin server, and the place to start reading this crate.
+//!
+//! A request for the dashboard's data takes this path:
+//!
+//! 1. `access` authenticates the user.
+//! 2. `view` polls all nodes, unless its last result is still fresh.
+//! 3. In `gristmill`, `system::admin::request` carries an admin request to each node, which builds its report.
+//! 4. `document` turns the reports into JSON.
+//!
+//! A command travels as an admin request too. Requests for stored data, durable calls and queues go to
+//! `persistence::inspect` in `gristmill` instead. A scrape of `metrics` reads only the local node, and contacts no
+//! peer.
+//!
+//! What this crate needs beyond the public API of `gristmill` is in its hidden module `report::internal`.
+
 use std::sync::Arc;
 
 use axum::extract::Path;

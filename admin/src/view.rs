@@ -1,5 +1,9 @@
 //! Polls all members and their clients for reports, on demand. Between polls it keeps earlier counters, to compute
 //! rates, and the events and per-minute history, so that nodes need not resend them.
+//!
+//! Rates and latencies are the difference between two polls, normally 5 to 10 s apart. After 15 s without a request,
+//! the earlier counters are stale, and the window restarts at [`FIRST_WINDOW`]. Methods, grains and the storage backend
+//! are not affected, because each node keeps their windows itself.
 
 mod events;
 mod node;

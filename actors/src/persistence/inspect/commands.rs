@@ -1,4 +1,7 @@
 //! Retries and discards the durable calls and jobs that match a filter.
+//!
+//! A grain that has already read a discarded call fails its next commit. So does the grain of a discarded job, if it is
+//! active in a version of the program that has no jobs.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Finds the durable calls and jobs that match a filter.
+//!
+//! A call that is scheduled for another grain is stored with its sender, so a filter by target finds it last, by a
+//! search. The waits of a job come from its records, so the loser of a race is listed until the job's next record.
 
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -1,5 +1,9 @@
 //! Admin requests, which fetch reports and carry operator commands: their messages, sender and handler.
 //!
+//! A request travels on the control lane. One for a client is sent to a member to which that client is connected, and
+//! forwarded from there. The receiver builds its report from `telemetry::statistics` in `node_report`, or runs the
+//! command in `command`.
+//!
 //! The messages are not in `proto/`, whose generated structs can never gain a field, because the reports are public and
 //! will grow. A test pins their field numbers.
 

@@ -2,6 +2,21 @@
 //!
 //! The link between two problems is inferred from the grains and methods that they name, and may be wrong. So a
 //! consequence is never dropped: it stays in the row of its cause, which takes its level if that is higher.
+//!
+//! Each rule gives its problem the symptoms that it consists of, and those that it explains:
+//!
+//! | cause | explains |
+//! | --- | --- |
+//! | `storage_down`, `no_hosts` | the errors, stuck methods and pending work that began with it; the witness warning |
+//! | `stuck` | its grain's errors and waiting work; the same method stuck elsewhere |
+//! | `failing_calls` | the errors of the same methods; the work that waits behind them |
+//! | `unhandled_errors` | the errors of the same methods |
+//! | `backlog`, `delayed_calls` | topic messages that wait for the same grains |
+//! | `unhosted_kind` | the errors and the pending work of its kind |
+//! | work for a kind that has no host or cannot activate | the kind's errors and other waiting work |
+//!
+//! A dead member stays a row of its own, as do a kind's errors if any recent one is unexplained. The document's
+//! `problems` also lists each consequence by itself, except for a `topic_backlog` and the errors of `failing_calls`.
 
 use super::problem::Problem;
 use super::symptom::Symptom;

@@ -8,6 +8,10 @@
 //! - It includes the rest of the application. So a *probe* lifts the cap from time to time, and measures what further
 //!   grains cost. The cap returns if, at that cost, all grains together exceed the budget.
 //!
+//! There are two thresholds. One is a growth of the process by the budget plus `NOISE`, which counts only while grains
+//! are being loaded. The other is 75 % of the memory limit, whatever has caused the growth. Only the second catches
+//! unstored fields that grow in active grains, or applies to a budget below `NOISE`.
+//!
 //! If the cap collapses twice from about the same estimate, the deactivations have not helped. That estimate is then a
 //! *floor*, so that an application whose own memory keeps growing does not lose its grains again and again.
 //!
