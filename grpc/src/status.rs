@@ -1,4 +1,10 @@
 //! Maps call errors to gRPC statuses. `docs/guide/grpc.md` has the table.
+//!
+//! Two statuses differ from those of the standard libraries: a malformed message is `INVALID_ARGUMENT` instead of
+//! `INTERNAL`, and a panic is `INTERNAL` instead of `UNKNOWN`. Once a stream has begun, `grain-ran` is always `yes`.
+//!
+//! Redaction hides only the message and the details. It logs an overload or an interrupted stream at the debug level,
+//! and any other hidden error as a warning.
 
 use axum::http::{HeaderMap, HeaderValue};
 use gristmill::generated::{FailedCall, Ran, Visibility, classify};

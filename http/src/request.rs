@@ -1,4 +1,7 @@
 //! Reads the grain's name, the options and the arguments from a request.
+//!
+//! Input is rejected instead of ignored or repaired: an unknown query parameter, a name or query that is not UTF-8, and
+//! an argument that a GET has only in its body. A request that passes reaches the grain with the client's own JSON.
 
 use axum::body::{Body, Bytes};
 use axum::extract::{FromRequestParts as _, Query, RawPathParams};

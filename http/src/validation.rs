@@ -3,6 +3,19 @@
 //! serde decides which spellings of a value are accepted, and the schema decides which values are. A part of a request
 //! that the schema describes is checked as it was sent. Any other part, such as a field under an alias, is checked as
 //! its type writes it after decoding. Design decision 39 has the reasons.
+//!
+//! So an alias, `serde(other)`, a set with repeats, and a string that `deserialize_with` reads as a number are all
+//! accepted, and the constraints apply to the values that they stand for.
+//!
+//! # What is not enforced
+//! - Defaults, the alias of an optional field with `skip_serializing`, and the contents of a variant or field with
+//!   `schemars(skip)`.
+//! - The format of a type that parses its own text, such as a date. Formats apply only to plain strings. A `uri` needs
+//!   only a scheme, and a `duration` only its `P`.
+//! - An unknown format, such as `phone` or `idn-email`, and a pattern that is valid neither in ECMA-262 nor for the
+//!   crate `regex`. Both are logged when the method is mounted.
+//! - Possibly the constraints on a field whose type is a newtype, if the argument has over 2,000 named types when all
+//!   are inlined. That is logged too, and the newtype's own constraints still apply. See the module `limits`.
 
 mod check;
 mod document;

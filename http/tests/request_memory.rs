@@ -1,6 +1,20 @@
 //! Checks the documented memory use of requests. It has its own test binary because it counts every allocation.
 //!
 //! The grain runs in this process, so each figure includes its side. `--nocapture` prints the figures.
+//! These are the peaks, as multiples of the body's size:
+//!
+//! | body | axum's `Json` | the router | with an `Idempotency-Key` |
+//! | --- | --- | --- | --- |
+//! | many numbers, small objects or unknown fields; deep nesting | 1 to 2 | 4 to 7 | 11 to 16 |
+//! | many short strings | 11 | 11 | 14 |
+//! | many small objects, with aliases or a violated format | 2 | 10 to 15 | 15 |
+//! | many `{}` for a struct with two optional fields | 14 | 14, or 42 with an unknown field | 76 |
+//!
+//! The last row is high because a key, an alias or an unknown field makes the router encode the decoded arguments,
+//! which writes out each default that has no `skip_serializing_if`.
+//!
+//! While a request waits, it keeps up to twice its body. A key adds one more copy, and up to three times the encoded
+//! arguments if they differ from the body.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
