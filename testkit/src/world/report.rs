@@ -1,4 +1,8 @@
 //! The text of a failed simulation.
+//!
+//! Repeated lines, such as the ticks of a timer, are folded, except in a replay. A state that is too large for its line
+//! is shown as a difference from the stored one: `state changes {players[2].score: 7 → 8}`. If the test is not
+//! deterministic, the report shows where two runs of one plan diverged.
 
 mod changes;
 mod lines;

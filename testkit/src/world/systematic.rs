@@ -1,4 +1,7 @@
 //! The plans that inject a fault at each turn, step and commit of a test.
+//!
+//! A commit adds about four runs, and each wait in `may_crash` two short ones. Up to three runs also wait for the real
+//! clock's next second, to expose a job that reads it.
 
 use std::time::Duration;
 

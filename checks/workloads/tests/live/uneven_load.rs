@@ -1,4 +1,7 @@
 //! The recipe for uneven load in the guide to placement. With `--nocapture`, the drill prints its measurements.
+//!
+//! Five members open 200 rooms, two a second, and one room in ten has twenty times the load of the others. The guide's
+//! figures are the means of five runs.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -2,6 +2,9 @@
 //!
 //! A run that only waits fails after minutes of simulated time. One whose simulated time has stopped cannot be ended,
 //! because it blocks its thread.
+//!
+//! The notice needs ten real seconds, and a run that is 20 simulated seconds overdue after its faults. It appears even
+//! without `--nocapture`, and does not fail the test. A hang does that after 15 simulated minutes.
 
 use std::io::{Write as _, stderr};
 use std::sync::Arc;
