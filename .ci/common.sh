@@ -29,7 +29,7 @@ ignored_tests() {
     ignored=$(cargo test --locked --quiet --workspace --tests -- --bench --format pretty | grep ' ignored, ') ||
         fail "the tests cannot be listed"
     if grep -vE ' ignored, (drill|long|needs .*|writes the stored data)$' <<<"$ignored" >&2; then
-        fail "nothing runs these tests: CONTRIBUTING.md lists the reasons for #[ignore]"
+        fail "nothing runs these tests: checks/README.md lists the reasons for #[ignore]"
     fi
     grep " ignored, $1\$" <<<"$ignored" | cut -d ' ' -f 2 || fail "no test is ignored with the reason $1"
 }

@@ -1,4 +1,4 @@
-# Calls the scripts in .ci/, which CONTRIBUTING.md describes. actionlint checks this file, but it has not run on GitHub.
+# Calls the scripts in .ci/: see checks/README.md. actionlint checks this file, but it has not run on GitHub.
 name: CI
 
 on:
