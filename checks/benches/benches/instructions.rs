@@ -3,7 +3,7 @@
 //! 1,000 calls are in flight, and both nodes run on one thread, so that the count varies little. Each of the `ROUNDS`
 //! (3) is a process that warms up, and then counts `CALLS` (20,000), or a fifth of them in the expensive cases. With
 //! `LOCAL=1`, the member that hosts the grains makes the calls. Types are `#[gristmill::value]`s, except in the cases
-//! that are `checked`.
+//! that are `checked`. Rounds differ by about 1 % or less, but `read` needs `CALLS=200000` for that.
 //!
 //! | `ONLY` | call |
 //! | --- | --- |
