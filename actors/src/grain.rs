@@ -7,6 +7,17 @@
 //!
 //! The rest of a node accesses a cell only through its [`ActivationHandle`](crate::call::ActivationHandle).
 //! [`Kind::actor`] hosts a ractor actor behind the same trait.
+//!
+//! # Where the features of an activation are
+//! | feature | rules in `core/src/` | driver |
+//! | --- | --- | --- |
+//! | hooks | none | `grain/struct_grain/host/changes/hooks.rs` |
+//! | typed timers | `timer.rs` | `grain/typed_timer.rs` |
+//! | presence | `stream/liveness.rs` | `grain/stream/readers.rs` |
+//! | singletons | `singleton.rs` | `system/placement/singletons.rs` |
+//! | local kinds | `placement/activations/local.rs` | `grain/local.rs`; on other nodes, `request/redirect.rs` |
+//! | memory budget | `placement/memory.rs` | `system/placement/budget.rs`, `grain/struct_grain/job/reclaim.rs` |
+//! | recurring calls | `work/recurrence.rs`, `transaction/series.rs` | `runtime/calendar.rs`, for local times |
 
 mod cell;
 mod deactivation;

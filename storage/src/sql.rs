@@ -13,7 +13,8 @@ use std::time::SystemTime;
 use crate::error::StorageError;
 
 /// An SQL statement with its bound values, for `Turn::execute` and `GrainContext::query`. Parameters are written `$1`,
-/// `$2` and so on, in both PostgreSQL and SQLite.
+/// `$2` and so on, in both PostgreSQL and SQLite. They can repeat, in any order. SQLite also accepts `?`, `?1` and
+/// `:name`, but not mixed with `$1`.
 ///
 /// ```
 /// # use gristmill_storage::Sql;
@@ -42,7 +43,17 @@ pub struct Sql {
 /// | `time` | `OffsetDateTime`, `UtcDateTime` | `Time` | `timestamptz` |
 /// | `chrono`, `jiff`, `time` | `NaiveDate`, `civil::Date`, `Date` | `Text` | `date` |
 ///
-/// Like a time, a date outside the years 1 to 9999 can make the statement fail.
+/// Like a time, a date outside the years 1 to 9999 can make the statement fail. Bind such a time as text, and read
+/// `infinity` as a `String`.
+///
+/// # Numbers
+/// An integer is read as `f64` only if that is exact. A `numeric` with a fraction is read as the nearest `f64`, or
+/// exactly as a `String`. An `f32` is widened exactly, so `0.1` becomes `0.10000000149011612`. In SQLite, an overflow
+/// produces a `REAL`, which cannot be read as an integer, and which a `STRICT` table rejects.
+///
+/// # Text and bytes
+/// PostgreSQL text cannot contain NUL. Text of the form `\x00ff`, its format for `bytea`, can be read as a `String` or
+/// a `Vec<u8>`. In SQLite, read text that is not UTF-8 as a `Vec<u8>`.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum SqlValue {
@@ -165,7 +176,7 @@ impl SqlRow {
     ///
     /// # Errors
     /// Returns [`StorageError::Statement`] if the column does not exist, its value cannot be converted to `T`, or
-    /// several columns have this name and different values.
+    /// several columns have this name and different values. Rename those with `AS`.
     pub fn get<T: FromSqlValue>(&self, column: &str) -> Result<T, StorageError> {
         let mut named = self.columns.iter().zip(&self.values).filter(|(name, _)| *name == column);
         let Some((_, value)) = named.next() else {

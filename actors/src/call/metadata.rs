@@ -81,7 +81,8 @@ impl<T: MetadataValue> MetadataKey<T> {
     /// ```
     ///
     /// It applies to each call for which `with` or a gateway sets the value, but not to calls that inherit it. Calls
-    /// without the value share their keys with each other.
+    /// without the value share their keys with each other. To call a trait grain with a scope, set the value on the
+    /// `GrainRef` that you pass to `from_grain`.
     ///
     /// A retry in another scope **runs again**. Use a stable id, and not a token or a value that contains roles. For
     /// the same reason, a retry runs again if its first attempt was sent before the program had this scope.

@@ -1,4 +1,8 @@
 //! Deletion of a grain through its reference.
+//!
+//! The request normally goes to the grain's activation. If there can be none, a node with a storage backend deletes the
+//! data itself. If it does not host the kind, it scans the kind's indexes for the grain's entries. A client may do so
+//! while the kind's last host is still leaving. An activation there then ends as it does after a late commit.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;

@@ -1,4 +1,29 @@
 //! The caller's side of an [atomic call](gristmill_core::transaction::atomic).
+//!
+//! # The path of a call
+//! 1. `grain/struct_grain/client/parts.rs` collects the requests, and later gives the results their types. This module
+//!    sorts them. `attempts.rs` activates their grains, and sends attempts to the first one as `+atomic`
+//!    (`call/atomic.rs`).
+//! 2. At each grain, `grain/cell/atomic.rs` waits for earlier commits, checks the key, and runs the method as a turn.
+//!    `core/src/transaction/atomic/visit.rs` decides on keys and answers.
+//! 3. `core/src/transaction/machine/parts.rs` turns the part into a write instead of a commit. In
+//!    `persistence/driver/participant/`, `next.rs` passes that to the next grain, or after the last one to `commit.rs`.
+//!    If the answer is late, `wait.rs` probes or cancels the attempt, and `grain/cell/atomic/caller.rs` answers.
+//! 4. `persistence/driver/participant.rs` gives the answer to the machine, which keeps, undoes or fences the part. The
+//!    answer then returns to the previous grain.
+//!
+//! # Together with other features
+//! - The caller holds no grain while it activates them. A kind with interceptors runs no hook before these have
+//!   accepted the part. They see it once in the first attempt, and up to twice in each retry.
+//! - A read, a refusal or a duplicate is answered after a check of the grain's version. A deactivation waits up to 1 s
+//!   for that check. After that the outcome is unknown, and the caller retries if that is safe.
+//! - A grain that is stopped by force fences its write first. The shutdown of the caller's node waits for all attempts,
+//!   within its grace period.
+//! - A part without a record leaves a receipt, which expires a day after `idempotency_retention`. A condition creates
+//!   no record, except on a custom backend, which may be unable to lock a missing one.
+//! - At-most-once messages of different parts have no order.
+//! - Programs for version 0.1.4 may need their statements in the order of the visits. A commit that the database
+//!   rejects in the order of the arguments is therefore repeated in that one.
 
 mod attempts;
 pub(crate) mod hop;

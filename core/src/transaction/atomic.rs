@@ -42,6 +42,8 @@
 //!     another order. If the grain that stores refusals has no record, it always stores the derived form too.
 //! 13. The error of a method counts only if no later grain [has an answer](super::AtomicKeys::find_answer) to the key.
 //!     Otherwise the attempt continues as a duplicate.
+//!
+//! The module `request::atomic` of `gristmill-actors` follows a call through the files that apply these rules.
 
 #[cfg(test)]
 mod tests;

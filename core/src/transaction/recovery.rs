@@ -15,6 +15,12 @@
 //! a deletion, and retains no name.
 //!
 //! Flushes and the commit of `on_deactivate` are retried instead of undone, because nothing would repeat them.
+//!
+//! While a commit is in doubt, changes wait within their deadlines. Reads wait only until the backend answers a read.
+//! An undone turn does not stop its grain, even if it has asked for that.
+//!
+//! The activation still ends if another one has written the record, or if no fence can resolve the commit. That applies
+//! to a deletion, and to the commit of a stored grain without a record, unless it creates that of a write-behind grain.
 
 pub mod moved;
 

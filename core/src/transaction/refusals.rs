@@ -3,6 +3,15 @@
 //! A refusal is stored as the answer to its idempotency key, and a retry has the same keys. So work that ends with an
 //! error stores the rows of these answers, and the commit of the retry removes them. It keeps a refusal on which the
 //! work may have acted, because another answer would make it take a second branch.
+//!
+//! A refusal is removed only if all of these hold:
+//!
+//! - Its key contains the id of the turn or the key of the step, so that no other caller relies on it.
+//! - Every keyed call that the work has begun afterwards was refused too.
+//! - The work has refused, or has failed with an error that contains the text of the refusal.
+//!
+//! The same applies to the calls of the method that has refused. Effects other than keyed calls are not tracked. If the
+//! subscriber of a topic has moved just after refusing, the first retry replays the refusal, and the second asks again.
 
 use alloc::vec::Vec;
 

@@ -6,6 +6,11 @@
 //!
 //! A crash counts against all work that was running. To single out the culprit, such work is retried at different
 //! times, and in ever smaller groups. The attempt whose crash would reject it runs without any other that has crashed.
+//!
+//! The groups shrink from the fourth crash on, and the backoff grows to 64 s. Each subscriber and each run of a series
+//! has its own count. The first few crashes of a call or a message may precede its marker, and are then not counted. A
+//! deactivation, a graceful shutdown or a failure of the backend is no crash, unless the end of the attempt cannot be
+//! recorded either.
 
 use core::num::NonZeroUsize;
 use core::time::Duration;

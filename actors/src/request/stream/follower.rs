@@ -1,5 +1,7 @@
 //! Opens a stream again after each transient failure. This happens in the task that pulls, so it does not depend on the
 //! reader being polled.
+//!
+//! Only the first opening can fail at the caller's deadline. Later ones are repeated with a backoff.
 
 use gristmill_core::departure::Activity;
 use gristmill_core::stream::FollowerBackoff;

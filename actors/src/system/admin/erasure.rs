@@ -2,6 +2,19 @@
 //!
 //! The calling node drives the [passes](gristmill_core::transaction::erasure). It reaches the storage backend through
 //! the [`Inspector`](crate::persistence::inspect::Inspector), and asks each host for its activations.
+//!
+//! In each pass, `persistence/inspect/search.rs` finds the stored grains, and `request/activations.rs` the active ones.
+//! `persistence/inspect/erase.rs` cancels the calls to them, and deletes them. No interceptor runs. The calling node
+//! keeps a hash of each grain in memory.
+//!
+//! If a kind has had no host for a minute, the erasure drops its indexes, for all tenants. They are rebuilt when the
+//! kind is deployed again. A member drops none in its first minute.
+//!
+//! # Related cleanup
+//! - `persistence/driver/creation.rs` and `startup.rs` keep a reader or a late message from recreating a deleted grain.
+//! - `system/storage/topic_cleanup.rs` removes unused topics.
+//! - `system/storage/unhosted.rs` reports kinds that have stored grains but no host.
+//! - `persistence/orphans.rs` removes the rows that version 0.1.1 has left for cancelled calls.
 
 mod error;
 mod pass;

@@ -10,6 +10,10 @@
 //!
 //! Each commit of a build is conditional on the version of the index's [`IndexRecord`], so a build that was outdated or
 //! taken over cannot write any more. The next build resumes at the last checkpoint, unless the index was outdated.
+//!
+//! Two programs can save states without marking the index as outdated: one on the other side of a partition with
+//! `Downing::Off`, and one of a version without indexes that never shares a cluster with this one. Only a new name
+//! repairs the index then.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

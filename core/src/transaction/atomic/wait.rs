@@ -3,6 +3,21 @@
 //! A part that waits in a mailbox may be in a cycle with a turn that awaits an earlier grain. A part that has begun
 //! awaits no grain, so giving up would only repeat its work. At its limit, a grain therefore *probes* the next one for
 //! its [`Stage`], and waits on if that makes progress.
+//!
+//! | wait | duration |
+//! | --- | --- |
+//! | for the next part to begin | 250 ms, which quadruple with each attempt, plus the time that commits take |
+//! | the same, at most | three quarters of the time until the deadline |
+//! | for a part that has begun | another 250 ms after each probe, up to 15/16 of the time until the deadline |
+//! | for a commit | another 250 ms, once |
+//! | for the answer to a probe or a cancellation | 50 to 250 ms |
+//!
+//! The caller waits as long for the activations before an attempt as a grain does for a part to begin, and 250 ms for
+//! the copy of a refusal. A waiting grain notices within 20 ms that its caller has gone.
+//!
+//! A slow grain thus delays the changes and reads of those before it once for each attempt, and a slow part for as long
+//! as it runs. If a later grain awaits a change of an earlier one, the limit ends the cycle, but that change may reach
+//! its deadline first. Since the names decide who waits for whom, they can tip a race against a deadline.
 
 use core::time::Duration;
 

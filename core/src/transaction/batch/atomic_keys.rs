@@ -1,4 +1,14 @@
 //! The idempotency key of an [atomic call](crate::transaction::atomic).
+//!
+//! The key belongs to the grain and the method of the caller's first argument. The other grains store their copies of
+//! the results under a derived key, which collides with no other call.
+//!
+//! A refusal is stored in the grain that is visited first, and then copied to the owner of the key. That copy is
+//! skipped in a job, and if the owner is busy or down. The key may then still be accepted with other parts.
+//!
+//! After one grain is deleted, a duplicate finds the results in another. Its part may run again on the new grain, but
+//! is undone, and its error is ignored. So a part can send a call that deletes its own grain. If a duplicate has found
+//! the results and a later grain stays busy until the deadline, its error says that the call is stored.
 
 use alloc::format;
 use alloc::string::String;

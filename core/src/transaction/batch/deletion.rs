@@ -1,4 +1,18 @@
 //! Finds all rows of a grain, so that one commit can remove them.
+//!
+//! The cost does not depend on other grains, except while orphans of version 0.1.1 may be left. Reminders are
+//! no rows: the driver removes them just before the commit, so a deletion that fails may already have taken them.
+//!
+//! # What stays
+//! - The grain's durable calls to others name it as their sender until they are handled or discarded.
+//! - Each typed topic removes the subscriber's name shortly after the commit.
+//! - The other grains of an atomic call keep their copies of its answer until these expire.
+//! - The cursor of a maintenance pass or an index build may contain the name until it advances.
+//! - If a grain without a record has scheduled the same call from two activations, or after a late commit, one row with
+//!   its name can stay until the replaced due time.
+//! - The index entries of a state that cannot be decoded stay until the index is rebuilt.
+//!
+//! A wake that is on its way can activate the grain again. A struct grain runs no hook for it.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;

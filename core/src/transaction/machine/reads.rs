@@ -6,6 +6,9 @@
 //!
 //! A turn with SQL or a deletion, and the removal of an attempt marker, share no commit, so more than two batches can
 //! be pending. A read passes the turns of the later ones: it is answered before their commits are sent.
+//!
+//! If the awaited commit fails, the read is retried on the state that remains. While a commit is in doubt, a read may
+//! miss a turn whose rows or durable calls are already visible.
 
 use super::{Machine, Out};
 use crate::transaction::batch::turn::Transaction;

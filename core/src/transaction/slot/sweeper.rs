@@ -10,6 +10,10 @@
 //!
 //! The cursors through the inboxes and the overdue rows wrap around. While the backend has an old snapshot, they start
 //! from what the sweeper's [`SlotTracker`] remembers.
+//!
+//! So a call whose wake was lost is found within about a second. A backlog adds up to a second for every 2,000 grains
+//! with pending calls, and for each page of overdue `D` rows in the slot, which grows from 128 to 4,096 rows. An old
+//! snapshot can delay fallbacks, and scheduled calls that were stored after their due time.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;

@@ -3,6 +3,15 @@
 //! A timed-out commit of an earlier activation may still be applied after this one has loaded the state. The first
 //! commit of this activation either detects or prevents that. Until then, an activation that is called or watched
 //! rechecks the version whenever its age has doubled.
+//!
+//! It also checks before it returns a stored answer, which the late commit may have written. So a read misses no write
+//! that was acknowledged in that way.
+//!
+//! # What a version cannot detect
+//! - A cleared or deleted grain looks like a new one. An activation that has loaded it before its first commit can
+//!   still write, and a late first commit recreates a grain that was created and deleted in the meantime.
+//! - A grain without a record, such as a memory grain, has no version. Its durable calls still take effect once, but a
+//!   stale commit can reorder them, or undo the cancellation or replacement of a scheduled call.
 
 use core::time::Duration;
 

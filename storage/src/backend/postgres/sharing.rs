@@ -6,6 +6,10 @@
 //! The result is cached, so a migration can outdate it. A shared transaction therefore ends with a [`SchemaCheck`],
 //! which rolls it back if one of those objects has changed. By then the statements hold locks on their tables, which
 //! keep further migrations out until the commit.
+//!
+//! Every word of a statement is looked up, so a column with the name of such a table or function counts too. The lookup
+//! covers only the schemas in `search_path` and those that the statement names, so other tenants do not slow it down.
+//! The check visits every partition of a table, which adds latency, unless the table's comment allows sharing.
 
 mod catalog;
 mod text;

@@ -1,6 +1,9 @@
 //! Presence: the calls that tell a grain when the reader of a stream has come and gone.
 //!
 //! The task of the stream makes both, so they are ordered, survive a cancelled opening, and end with the activation.
+//!
+//! The second call is made only if the first has succeeded, and is retried after a transient error. A reader on a node
+//! of version 0.1.2 sends no heartbeats, so its silence is noticed only when its stream expires, after 30 s.
 
 use std::cell::RefCell;
 use std::panic::AssertUnwindSafe;

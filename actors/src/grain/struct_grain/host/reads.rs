@@ -3,6 +3,13 @@
 //! A read that can run to its end at once goes to the node's work queue. One that is `async`, or has to wait for
 //! the activation, the lease or a commit, gets a task. That task ends when the caller has gone, the deadline has passed
 //! or the activation has ended.
+//!
+//! A read is in no call cycle, unless the grain's own `on_activate` awaits it. If a running change has led to it, it
+//! sees the state before that change. It may await a change of its own grain.
+//!
+//! There are two exceptions to the bypass. A read that an untyped or trait client sends one-way, durably or with an
+//! idempotency key waits in the mailbox. And while the grain is deactivated or moved, a read may wait for the changes
+//! in the mailbox. If one of those awaits the read, both fail at their deadline.
 
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
