@@ -7,6 +7,10 @@
 //!
 //! A run for the grain itself is scheduled under the [paired id](keys::paired_id) of the series, and is cancelled with
 //! it. A run for another grain goes to that grain's inbox.
+//!
+//! A run thus costs one more commit than a durable call. Its fallback has the run's due time. While the previous run
+//! has not ended, the series polls for it, after a quarter of the delay so far, and at least once a minute. Its listing
+//! then says so, with the time of the next check.
 
 mod run;
 mod start;

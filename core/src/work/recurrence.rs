@@ -2,6 +2,10 @@
 //!
 //! All times of a series are computed from its anchor, so that neither a late run nor a short month moves later ones.
 //! A run is sent only after the previous one has ended, so the backlog of a series is a time, and never a queue.
+//!
+//! The time of the next run is stored, so an update of the time zone database affects only later ones. If the update
+//! moves the local time of that run, a rule with several times of day may repeat or skip the runs within the
+//! difference, once.
 
 mod rule;
 #[cfg(test)]

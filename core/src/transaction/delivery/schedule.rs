@@ -6,6 +6,16 @@
 //!
 //! A call to the grain itself runs from the schedule, so that it can be cancelled until its turn begins. A call to
 //! another grain moves to the inbox of its target.
+//!
+//! # Clocks
+//! A call runs once two clocks have reached its time. The sweeper of the slot wakes the grain by the clock of its
+//! member, and the grain then lists what is due by its own. So a sweeper that is ahead makes no call early, but one
+//! that is behind delays the calls of grains on every member. Only a call that is due within `TIMER_HORIZON` needs no
+//! sweeper. The retry of a failed durable call is in the schedule of its target, and so follows the clock of that
+//! member.
+//!
+//! Calls with equal times are ordered by the epoch of the activation that has scheduled them, and then by their number
+//! in it. After a crash or during an overlap, the order of the epochs can differ from real time.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};

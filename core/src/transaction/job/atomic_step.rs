@@ -2,6 +2,19 @@
 //!
 //! The results are recorded in the order of the visits, which depends on the names of the grains. They could decode as
 //! the results of other parts, so the record also identifies its own.
+//!
+//! A record fits unless a part was added or removed, or has another kind or method. A version may change the arguments,
+//! and either the order of the parts or the names of their grains. The step then returns the results of the call that
+//! was made.
+//!
+//! # A call that is stored, but not recorded
+//! A deploy can come between the commit of the call and its record. The step then finds the reply through its key, in
+//! the grains that the new version changes, and records it. The job is held unless the old call had as many parts, and
+//! has made each change of the new one. If no change has kept its grain and method, no reply is found, and the call
+//! takes effect again.
+//!
+//! A record that was made from such a reply may not identify its parts. It fits if its results decode, so a part that
+//! was replaced by one of the same type goes unnoticed.
 
 #[cfg(test)]
 mod tests;

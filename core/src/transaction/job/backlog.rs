@@ -3,6 +3,12 @@
 //! Each queued job has a *number*, which increases in the order of arrival. Its call is stored by queue and number, and
 //! an index entry by label and id. A turn cannot read either, so it only adds jobs and cancellations. Only a
 //! [round](super::round) removes them.
+//!
+//! A kind with limits queues each new job. Any other kind does so only while the grain has a backlog or a pause, and
+//! even then opens a nested job at once if it has room, because the open jobs may be waiting for that one.
+//!
+//! Since a turn cannot read the index, it does not know whether a cancellation matches a queued job. So while a grain
+//! has a backlog, a cancellation that finds nothing is not reported.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;

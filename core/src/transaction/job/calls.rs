@@ -2,6 +2,13 @@
 //!
 //! The commit of a call adds the row of its answer, and fails if that exists. So a call with an answer has ended, and
 //! adding the row *revokes* one that has not. Neither needs the target, which may be slow, down or of an older version.
+//!
+//! This happens when a job refuses, has failed for a day, or is deleted. A deletion first waits up to 2 s for a call
+//! that is running. If a call has succeeded, the job is replayed with its result, and needs no fallback if it then
+//! returns `Ok`. If the target runs a revoked call, its commit fails.
+//!
+//! The row is all the evidence there is. It expires after `idempotency_retention`, and is lost with the deletion of the
+//! target, or of all grains of an atomic call. The call and the fallback can then both take effect.
 
 use alloc::format;
 use alloc::vec::Vec;

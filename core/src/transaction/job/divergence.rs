@@ -3,6 +3,10 @@
 //! A version may move a step to any later point, so a record that is not reached proves nothing until the job ends. A
 //! record of another kind is a divergence at once. So is one that its step cannot return, which always holds the job:
 //! it can neither continue, nor send a fallback for a step that has taken effect.
+//!
+//! With `hold_diverged_jobs`, a job that has only missed a record runs its other steps first. It is held when it
+//! returns, refuses, or deletes its grain in an update. If another turn deletes the grain, a held job is reported, and
+//! ends like any other.
 
 use alloc::collections::BTreeMap;
 use alloc::format;

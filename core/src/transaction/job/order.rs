@@ -7,6 +7,16 @@
 //! The order applies among the steps that the function polls. A record that it does not reach, or whose future it has
 //! stopped polling, delays no other, so a new version may remove and move steps.
 //!
+//! If several waits can end when a job resumes, the one that is polled first wins, so `biased` decides. A failed step
+//! ends the attempt, and its race continues at the retry. If a wait can end by then, it wins, and the step does not run
+//! again.
+//!
+//! # Tokio's timers
+//! They leave no record, and do not keep the grain active. A step that a `timeout` has dropped never returns in a
+//! replay, which waits for that timeout again, and fails if a new version has removed it. Two uses can diverge: a timer
+//! that wins without dropping the step, as in `timeout(limit, &mut step)`, and a `timeout` in one branch of a race,
+//! because another branch can win while the replay waits for it.
+//!
 //! Source: the event loop of Temporal's workflows, which delivers results in the order of the history.
 
 use alloc::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,12 @@
 //! The turns that start a [child](super::children), store its answer, or cancel it.
+//!
+//! A child in its parent's grain is opened at once, also beyond `max_open` or in a pause. So is a grandchild that
+//! arrives in a queue whose jobs await children, because one of those may be its ancestor. Their steps are limited as
+//! usual.
+//!
+//! The answer and the cancellation are durable calls, so they can cross. A late answer is dropped, and does not create
+//! a deleted parent again. A deletion of the child's grain is a failure for the parent, unless the child returns `()`
+//! and has no step left.
 
 use alloc::boxed::Box;
 

@@ -8,6 +8,19 @@
 //! and a version without the patch does not diverge. The runner sends it before the other records that wait, because a
 //! replay may poll their branches after this one.
 //!
+//! # Which records count
+//! - The deadline of a wait counts, and so does a step that Tokio's `timeout` has dropped, once that is recorded.
+//! - A step that has begun or failed without a record does not. Nor does one that is declared as removed, or a refusal
+//!   that an operator's retry asks again.
+//! - A record that this version neither reaches nor declares as removed may count for every later patch.
+//! - A replay waits again for Tokio's timers, so other branches can overtake the one that waits. Until that has reached
+//!   its records, those may count for a patch that is new to the others. `Job::sleep` does not have that effect.
+//!
+//! # Rollbacks
+//! A recorded `true` is final: if a rollback comes before the added step is recorded, that step runs after the next
+//! upgrade. A point that the job passes during the rollback answers `false` afterwards. The records of the added steps
+//! are ordinary ones, so the older version does diverge on them.
+//!
 //! Source: `patched` of Temporal, which answers once for a whole workflow. Here, each pass of a loop has an answer.
 //! See decision 81.
 

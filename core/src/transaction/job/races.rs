@@ -5,6 +5,9 @@
 //! version, so the next replay receives the result of the call, and needs no fallback. A wait whose condition was met
 //! stays the winner, because it may stand for a cancellation.
 //!
+//! A *time limit* is thus a sleep, or an `until` that has timed out. A race in which a third step has a result is not
+//! reversed, because that step might win instead of the call.
+//!
 //! This applies only before a fallback. A call that occupies the job's own grain also delays the job's reaction to the
 //! limit, so it [overtakes](super::Journal::overtaking_call) that record before the job can act on it.
 

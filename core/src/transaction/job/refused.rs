@@ -1,4 +1,14 @@
-//! The steps of an attempt whose results are refusals.
+//! The steps of an attempt whose results are refusals, which an operator's retry runs again with the same keys.
+//!
+//! A step is *refused* if it is:
+//!
+//! - a call with a refusal or a final failure. The retry also removes its stored reply;
+//! - a `Job::step` whose result is an `Err`;
+//! - an update whose result is an `Err`, if it has changed no stored field and done nothing through its turn.
+//!
+//! The job has *acted* on a refusal if it has then reached a step or wait that was not refused too. That step may be a
+//! compensation, so the retry replays such a refusal. A diverged job keeps all its refusals, because it may have acted
+//! in a step that this version does not reach. An automatic retry keeps them too.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;

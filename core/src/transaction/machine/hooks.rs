@@ -3,6 +3,17 @@
 //! `on_activate` runs before the call that has woken its grain, so it would otherwise replace or cancel that call each
 //! time. The call stays under its id instead, and stores the hook's change as its [`Successor`]. A method that cancels
 //! or replaces the call thus removes both.
+//!
+//! The hook's change takes effect once the due call has ended, or was handed to another grain. Until then, operators
+//! see only the due call.
+//!
+//! - The change applies at once if the call is not due, or is a job that has begun. It also does if it replaces a
+//!   failing call by one of another method.
+//! - If the hook schedules the same method for the same time, or for a time that has passed, the method runs only once.
+//! - A series first sends its due runs. A new calendar rule with one time of day then skips a run within 12 hours of
+//!   the last one.
+//! - `on_deactivate` replaces a call in the same way. Its cancellation applies at once, because the call would activate
+//!   the grain again.
 
 use alloc::boxed::Box;
 

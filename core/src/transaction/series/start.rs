@@ -2,6 +2,10 @@
 //!
 //! They are compared with the stored ones before the turn ends. A series that is unchanged is not written, so a grain
 //! that schedules it in every turn neither postpones nor starves it.
+//!
+//! For that, a turn with a recurring call waits for the grain's earlier commits, and reads the stored series. The same
+//! rule and call change nothing, not even the metadata. With another call, the times stay, and the runs that have not
+//! been sent use it. Another rule restarts the series, once a run that was sent has ended.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

@@ -3,6 +3,16 @@
 //! The end of a job is stored in a later commit than its last step, whose effects may cause the deletion. So a job
 //! counts as complete if a [dry run](super::dry_run) returns. That also gets the results which are known, but not
 //! recorded yet. The deletion waits briefly for the calls that are running, and revokes those without an answer.
+//!
+//! A job is also complete if it causes the deletion in its last call, or in a last step that returns `()`, because
+//! their results are known. It is unfinished, and sends its fallback, if:
+//!
+//! - it has a step left, including one that a patch has added;
+//! - a `Job::step` is running, although that may have its effect;
+//! - it cannot be replayed, because it keeps crashing, the grain does not activate, or this version lacks the job;
+//! - it has dropped a step with Tokio's `timeout`, and its function has not returned. A dry run stops at that step.
+//!
+//! The calls that are checked include those that the job would have begun without a new patch.
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, try_join_all};

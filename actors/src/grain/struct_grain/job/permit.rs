@@ -1,4 +1,14 @@
 //! The permit that the concurrent steps of an attempt share, if their kind limits its jobs.
+//!
+//! A step that hangs keeps the permit. An attempt that waits, and polls none of its steps, loses both this permit and
+//! that of its queue after about ten seconds. A step asks for this permit only once it has that of its queue.
+//!
+//! Waiting for the permit costs one write in an hour, unless a job of the grain has failed or has seen two crashes. The
+//! wake-up is on standby meanwhile, so the job still resumes after a crash.
+//!
+//! The grain stays active until the memory budget needs the room. Its job is then *postponed*, which costs about three
+//! writes. It keeps its position in the member's queue (`node::tables::permits::postponed`), and is replayed shortly
+//! before its turn. Like any replay, that restarts Tokio's timers.
 
 use std::mem::take;
 use std::sync::Arc;

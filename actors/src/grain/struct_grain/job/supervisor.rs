@@ -2,6 +2,19 @@
 //!
 //! When the activation ends or the node shuts down, it hands the jobs over: it lets their running steps finish, and
 //! meanwhile sends heartbeats to the grain, wherever that is.
+//!
+//! A member that is stopping begins no step, and leaves the wake-up due. So a job continues about a second after its
+//! grain has a new owner, without a caller.
+//!
+//! # When a step is repeated
+//! - It is still running when its share of the grace period ends. That is half a second before the end. On the last
+//!   host of a kind, the grain has to stay active for the records, so the steps end up to 5 s early.
+//! - The other hosts leave before it is recorded.
+//! - The next activation gets no heartbeat for 10 s, by its own clock. The step may still be running here.
+//!
+//! When the steps are aborted, the record that a job is sending goes into the last heartbeats, unless the job has an
+//! unrecorded call. The member waits for those until half a second after its grace period. Any other step that has
+//! finished without a record is repeated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

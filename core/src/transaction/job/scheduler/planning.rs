@@ -1,4 +1,10 @@
 //! Plans the next [`Round`]: which queues open jobs, and what is noted for operators.
+//!
+//! A queue competes for permits only with its open jobs, so each keeps a few ready. Within a queue, the job that was
+//! opened first gets the permit.
+//!
+//! Jobs that fail or sleep stay open, and a grain has room for only 10,000. `MAX_IDLE_JOBS` keeps one queue from taking
+//! that room. About 900 such queues still fill it, and the grain then opens no job.
 
 use alloc::collections::{BTreeMap, BinaryHeap};
 use alloc::vec::Vec;
