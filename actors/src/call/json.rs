@@ -3,6 +3,17 @@
 //! Other crates in the program may enable `preserve_order` or `arbitrary_precision` of serde_json, which change its
 //! `Value`. Names and the hashes of calls must not depend on them, so this module uses raw JSON instead. A `Value` in a
 //! user's state is stored in its own order, and loads with any features.
+//!
+//! # The path of a value
+//! These rules are here because `core` has no serde.
+//!
+//! 1. A Rust sender decodes what it has encoded, and compares the two values (`round_trip`). It skips that if the type
+//!    is `plain`. `nulls` finds the values that JSON cannot represent in either case.
+//! 2. The HTTP router only decodes arguments and encodes results. It checks the published constraints instead
+//!    (`http/src/validation.rs`), including those that schemars drops (`http/src/limits.rs`), and passes on the
+//!    client's JSON.
+//! 3. Stored JSON may come from another version of the program. `aliases` repairs a field that it has under two names,
+//!    `unknown` finds what the type ignores, and `retained` writes that back.
 
 pub(crate) mod aliases;
 pub(crate) mod arguments;

@@ -2,6 +2,19 @@
 //!
 //! An outage must not fail the activation that waits for this. A caller deletes a grain that cannot be activated
 //! directly in the backend, and the flush of a grain without a record would then bring it back.
+//!
+//! A member that leaves parks its last flush as soon as that fails or an outage is known. If the flush only hangs, it
+//! does so halfway through the time that is reserved for flushes. A turn that waits for its commit is not in the parked
+//! flush, and its caller gets an unknown outcome. A state that has no new owner, or exceeds a frame, stays on its
+//! member, which keeps trying until its grace period ends.
+//!
+//! The new owner stores the state and its index entries before it activates the grain, and needs no caller for that. It
+//! retries without a time limit, and passes the flush on if the grain moves again. Calls, reads and deletions wait
+//! meanwhile. The state counts in the new owner's `unsaved_state_age`. It is reported as lost there if another
+//! activation has written the record, or if the backend rejects it for good.
+//!
+//! Storing the flush also excludes a commit that the earlier activation has left in flight, unless that deletes the
+//! grain.
 
 use bytes::Bytes;
 use gristmill_core::transaction::NewState;

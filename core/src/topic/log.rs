@@ -32,6 +32,17 @@
 //! # Driving
 //! Each method runs in a turn of the topic's grain, and adds to its transaction. The work of a [`Step`] may begin only
 //! once that turn and all earlier ones are stored. Points in time are milliseconds since 1970.
+//!
+//! # Boundaries of the guarantees
+//! - The grain's other calls do not wait for the retry of a deferred message. Discarding that call does not undo a
+//!   delivery that began before the deferral.
+//! - A slow handler fails only at the `turn_timeout`. One that hangs blocks its grain, and its message is listed as
+//!   `Waiting`.
+//! - No handler or hook runs after the commit that ends a subscription. But a grain that subscribes again before the
+//!   topic has noticed keeps its cursor, and may receive old messages.
+//! - Numbers are unique only if the database loses no commit. Otherwise a subscriber may store the number of a message
+//!   that the log has lost. The topic then gives that number to a new message, which the subscriber takes for a
+//!   duplicate.
 
 mod agenda;
 mod backlog;

@@ -5,6 +5,26 @@
 //! that turn can lose them.
 //!
 //! An activation that has to end before its last flush is stored leaves a [`ParkedFlush`] to its successor.
+//!
+//! # When a flush begins
+//! It begins within nine tenths of the delay, which leaves the rest for its commit. It waits neither for the mailbox
+//! nor for a running turn, but is sent only while the member holds its lease. The record of a job is committed together
+//! with the state that the job has seen, so no recorded step depends on a lost change.
+//!
+//! The state is encoded only then, so a change can be acknowledged although its state is invalid. After such a flush
+//! has failed, changes are not written behind until one repairs the state.
+//!
+//! # The last flush
+//! Every end of an activation flushes, unless its [cause](crate::placement::deactivation) gives the changes up. After
+//! the `deactivation_timeout`, a failing flush is retried until the database has been up for 5 s. It then passes to the
+//! next activation, even on the same member.
+//!
+//! A member that leaves reserves the last eighth of its grace period for flushes, and at most 2 s. When that reserve
+//! begins, it cancels the running turns of kinds that write behind.
+//!
+//! If the grain moves or has unsaved changes, an `on_deactivate` without a durable effect is written behind too, and
+//! shares the fate of the last flush. One with a durable effect waits for the database until it is cut off. The state
+//! from before that hook then moves.
 
 mod parked;
 

@@ -2,6 +2,29 @@
 //!
 //! Stored data outlives a version, so states, rows and the arguments of changes and jobs are compared with every
 //! recorded version. Only the last one runs alongside this code, in a rolling upgrade or its rollback.
+//!
+//! # Against every recorded version
+//! - The code reads its states, rows, topic messages, metadata, step results, and arguments of changes and jobs. It
+//!   drops no field of those states, rows and arguments.
+//! - No value loads as another, as when a list becomes a set, a tuple or untagged enum is reordered, or an alias merges
+//!   two variants.
+//! - The defaults that stored data may need are the same, and so is what conversions make of the sample values.
+//! - The kind, the text of a name and the encoding of a collection's key are the same.
+//! - No collection, change, job or argument is removed. No change or job becomes `self_only` or another form of method.
+//! - An atomic step keeps its parts and their methods, and no step becomes or stops being atomic.
+//!
+//! # Against the last version
+//! - That version reads the code's stored data and messages, and drops no field of its states, rows and arguments. Its
+//!   `reads_schema` covers the code's `schema`.
+//! - Each reads the other's results, stream items, refusals and movable state. A movable kind stays movable.
+//! - Nothing looks like a rename: a field, step or metadata key that is removed while another is added.
+//! - No topic, read or stream is removed or changes its form, and no read or stream becomes `self_only`.
+//! - No public argument has a stricter constraint, and no index has another key type under the same name.
+//! - An argument of a change or job keeps its JSON, whose hash identifies idempotency keys and scheduled calls. A new
+//!   field therefore needs `skip_serializing_if`, and a `HashSet` is always reported.
+//!
+//! The code must also read what it writes. A renamed step passes if it declares another result type and is not atomic.
+//! A top-level field with a default may be added, removed or erased, unless the state uses `flatten`.
 
 mod behaviour;
 mod declarations;

@@ -4,6 +4,13 @@
 //! field, and appends the other as an unknown one. So the first key was written last. But that version loaded its field
 //! as missing, and may have written only the default. A [`Mark`] records whether a change has set that default.
 //! Gristmill 0.1.2 writes no marks, so an unmarked default counts as not set.
+//!
+//! The repair covers the fields of the grain's own struct, and a nested `Option`. Any other nested field gets its
+//! default back when the previous version stores the state, with a warning. The next change corrects the index entries,
+//! unless they also depend on other fields that have changed.
+//!
+//! One assignment cannot be seen. The previous version starts with the default, so a change that assigns that default
+//! changes nothing, and the new version's value stays. If it first assigns another value, the default counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,6 +2,10 @@
 //!
 //! The proof is an induction over the type. `#[gristmill::value]` supplies the step for a user's struct or enum. It
 //! does not cover the values that JSON writes as `null`, for which each value is still [checked](super::nulls).
+//!
+//! The round trip is skipped for a state, a result or a stream item of a plain type, and for a call whose arguments are
+//! all plain. Rows, topic messages, results of steps, names and refusals do not use the proof. Neither does a state
+//! with `reads_prost`, or with fields that another version has stored.
 #![allow(clippy::disallowed_types, reason = "it names the types of users, and has no values of them")]
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};

@@ -10,6 +10,20 @@
 //! - it changes again in each further round trip, as when only one direction converts a unit.
 //!
 //! Design decision 37 has the reasons.
+//!
+//! # What it misses
+//! The comparison cannot tell apart two values that serialize alike, and accepts a difference that may be intended. So
+//! these values change without an error:
+//!
+//! - The second of two untagged variants with the same contents, such as `Email(String)` and `Phone(String)`, unless
+//!   the enum is the whole value.
+//! - Under `flatten`, an untagged variant that differs from an earlier one only by optional fields, lists or maps, or
+//!   that follows one without fields.
+//! - A flattened `Option` whose content cannot be decoded, which becomes `None`.
+//! - An optional field under a tag or `flatten` that is renamed in one direction, unless the names differ only in case.
+//! - A variant whose name is the `alias` of another.
+//! - Data that `Serialize` itself drops, as by rounding.
+//! - The elements of a list whose `Deserialize` changes its length.
 
 mod difference;
 

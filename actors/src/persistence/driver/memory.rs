@@ -1,4 +1,7 @@
 //! Tracks whether an activation has the only copy of a changed state, so that its loss is reported exactly once.
+//!
+//! `lost_memory_states` thus counts a memory grain that has run a change, and is reset by a move or a failure.
+//! Idleness, `stop`, a deletion and a successful `on_deactivate` release the memory first.
 #![cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only struct grains track their memory"))]
 
 use std::sync::atomic::{AtomicBool, Ordering};

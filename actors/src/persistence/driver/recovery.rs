@@ -1,4 +1,21 @@
 //! Takes a struct grain through failed commits and outages: see [`gristmill_core::transaction::recovery`].
+//!
+//! # Grains that serve from memory
+//! A grain *serves from memory* if it writes behind, is local, or is a memory grain that has run a change without a
+//! commit. Its changes share a mailbox with turns that need the backend, so those must not wait for an outage to end.
+//!
+//! - In a known outage, a turn that commits or reads fails with `ABORTED`, after at most 50 ms. Nothing would retry a
+//!   one-way message, so that of a memory grain which is not local waits for up to a minute instead.
+//! - Until the outage is known, such a turn delays the others, normally by at most 4 s. The commit of a memory grain
+//!   may take until its caller's deadline.
+//! - The next change waits for a commit, so that it is not undone with it. Commits less than 250 ms apart form a
+//!   *burst*, and are pipelined instead. A local grain has no bursts.
+//!
+//! Changes still wait for a commit in doubt, for the last flush or the commit of `on_deactivate`, and for a call that a
+//! turn awaits. A memory grain whose commit stays in doubt for a day is reset.
+//!
+//! While the backend fails, a grain does not become idle if it may have something to save. That is one that writes
+//! behind or has `on_deactivate` or a timer, and a trait grain that is local or has used the backend.
 #![cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only struct grains recover"))]
 
 use std::future::pending;

@@ -1,4 +1,7 @@
 //! The unknown top-level fields of a state. They follow its own fields.
+//!
+//! A plain struct always keeps them. An enum, or a struct with a flattened field, keeps them while its keys and its
+//! possible tags stay the same. Any string may be a tag, so a changed enum or date drops them too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,6 +2,8 @@
 //!
 //! A check encodes the state, so a change only marks it for a later sweep. Debug builds check a small state at once,
 //! because a test may end before any sweep. No change fails, since released programs may have such states.
+//!
+//! A finding is an unhandled error. A debug build also prints its first one to standard error.
 
 use std::io::{Write as _, stderr};
 use std::sync::Once;

@@ -2,6 +2,21 @@
 //!
 //! The state that moves has every change that was acknowledged or stored, and no other. A turn that was cut off has run
 //! on a clone. If the outcome of a commit is unknown, the states [before and after it](FinalState) both move.
+//!
+//! A grain that has run no change has no state to move. A timer moves with its remaining time, so the time in transit
+//! does not count. Timers are restored before `on_activate`.
+//!
+//! # The database in a move
+//! A move waits for the database only to learn the outcome of a commit. In an outage, the remaining turns that need a
+//! commit fail. So does `on_deactivate`, whose commit is retried only if no other member would take the grain. What it
+//! was to save stays in the state that moves.
+//!
+//! If a commit is still in doubt when the grain has to stop, the next owner resolves it, and the grain is unavailable
+//! until then. The two states share one parcel, so each may have only half the size. The at-most-once publications of
+//! that commit are lost.
+//!
+//! An `on_activate` that fails or is cut off runs again on the state that has arrived. If its commit was pending, its
+//! durable effects can therefore be repeated.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

@@ -1,6 +1,10 @@
 //! Batches a node's messages for each live topic. One batch is in flight at a time, which keeps them in order.
 //!
 //! A message waits for about the request timeout at most. If that of a turn is dropped, the topic tells its readers.
+//!
+//! A turn queues its messages after its commit. Its reply then waits for the topic, so that no later call overtakes
+//! them. That wait lasts at most a second or half of the remaining time. It is skipped if the topic is already a second
+//! late, or if the change is written behind. The grain's next turn never waits.
 
 use std::borrow::Cow;
 use std::fmt::Display;

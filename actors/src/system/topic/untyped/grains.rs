@@ -5,6 +5,12 @@
 //!
 //! If the cluster cannot store the list, only the topic has it, and hands it over when it moves. So it does with a
 //! stored list that its successor may be unable to read.
+//!
+//! Such a list must fit into a parcel, and is lost wherever a movable grain loses its state. A topic with the only copy
+//! does not become idle. A loss is logged, and counted in `lost_moved_states` or `lost_memory_states`.
+//!
+//! A topic that cannot read its list within a second of its activation serves its streams, warns, and keeps trying. The
+//! grains miss what is published meanwhile, and no receipt lists them.
 
 use bytes::Bytes;
 use gristmill_core::topic::log::{MAX_SUBSCRIBERS, Subscription, subscriber_rows};

@@ -1,5 +1,7 @@
 //! Batches a node's concurrent publications into one call to their topic. Each gets its own receipt. Like concurrent
 //! calls, they stay in order unless one is large or is retried.
+//!
+//! A shared call is cancelled only once all of its publications are dropped.
 
 use std::iter::Peekable;
 use std::sync::Arc;

@@ -2,6 +2,10 @@
 //!
 //! Each subscribed node has a random session id, which it gets with each renewal. The id changes after a failed
 //! delivery, and is lost with the subscription or with the topic's member.
+//!
+//! Streams on members miss nothing in a move. After a graceful one, publications wait up to 2 s for the clients of the
+//! previous activation. A client that takes longer, or whose topic has crashed, may lose up to 10 s of messages. No
+//! receipt lists that loss, but the stream reports it within 10 s of reaching the topic again.
 
 use std::collections::BTreeMap;
 
