@@ -150,6 +150,9 @@ impl Shutdown {
     /// The member waits only if it has movable state, a message for `hand_over` or write-behind changes that it cannot
     /// store. Meanwhile, its grains are deactivated, and it admits new members. It gives up after about three quarters
     /// of the grace period, and at most 4 s before its end.
+    ///
+    /// Do not use this for a single member whose next process starts only after it has exited. No successor can join
+    /// then, so the wait only delays each restart.
     #[must_use]
     pub const fn wait_for_successor(self) -> Self {
         Self { waits_for_successor: true, ..self }

@@ -35,6 +35,26 @@
 //!
 //! A member spares nothing if it has itself stalled as long as a challenge, or if both sides of a partition may run.
 //!
+//! For the events that an operator can see, that means:
+//!
+//! | event | memory that moves |
+//! | --- | --- |
+//! | Two clusters merge. | discarded |
+//! | Another cluster has taken over the backend, or has served beside this one and stopped. | discarded |
+//! | Without a witness, a cluster has formed during an outage, which ends. | discarded, and again at its takeover |
+//! | The member has stalled for over half a second, and then cannot read the backend. | kept |
+//! | Without a witness, a rolling deploy has replaced all members during one outage, which ends. | kept |
+//! | Without a witness, the three oldest members are lost at once. | kept |
+//! | With a witness, an evicted member returns, and knows none of the others. | kept, unless it served beside them |
+//!
+//! An outage alone discards nothing. Neither does a member with a witness that misses a rolling deploy in a stall.
+//!
+//! A trait grain or a hosted actor does not declare that it hands memory over. Its kind is spared only on a member that
+//! keeps memory, and only if none of its activations there has used the backend.
+//!
+//! A discarded grain skips `on_deactivate`, but still flushes its write-behind changes. Its running turn has 10 s to
+//! finish, and its queued calls go to the next activation.
+//!
 //! This module is shared by the crates of Gristmill, and is not a stable API. The encoding of the record is stable.
 
 mod challenge;

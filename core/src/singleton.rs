@@ -1,6 +1,16 @@
 //! When a member requests the activation of a singleton again. Not a stable API.
 //!
 //! Each member that declares a singleton sends these requests, because its owner may run a version that does not.
+//!
+//! | after | the next request follows |
+//! | --- | --- |
+//! | a handover, `stop()`, a deletion or a panic | at once |
+//! | several activations in a row that each ended within a second | within 2 s |
+//! | an activation that failed with a transient error | with a backoff of up to 2 s |
+//! | any other failed activation | with a backoff from 1 s to 30 s |
+//!
+//! An owner that does not declare the singleton deactivates it when it is idle, and another member then requests it
+//! again. The backoff after a failure is longer there, because those members share one rate of requests.
 
 use core::time::Duration;
 

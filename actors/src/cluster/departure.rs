@@ -2,6 +2,18 @@
 //!
 //! The next member has a new id and the same address. An id never loses a kind, so members of any version
 //! understand a drain as well as an eviction.
+//!
+//! # Drains
+//! A drain ends the instance as a graceful shutdown does, and starts one without kinds. The member refuses it unless it
+//! knows another host for each of its kinds, and for topics. Hosts that answer that they drain or shut down do not
+//! count, so at least one of the last two refuses. A member that keeps memory counts only hosts that have answered
+//! within the last second.
+//!
+//! The grains are stopped when the grace period ends. A member that keeps memory then waits without a limit until its
+//! parcels are fetched, and any other for at most 10 s. If the other hosts are gone, it hosts again and loses the
+//! parcels. While some member is up, those first wait for a new host, until 10 s after the grace period.
+//!
+//! The operator cannot tell a shutdown during the drain from a slow rejoin, and gets `NotBack` after its timeout.
 
 mod withdrawal;
 

@@ -1,3 +1,20 @@
+//! One node instance, from its start to its end.
+//!
+//! A start binds the port, starts the actors, joins, and checks the storage ownership. If a step fails, everything
+//! stops again. In a warm-up, the member announces its kinds later (`core/src/membership/machine/warm_up.rs`).
+//!
+//! A shutdown, a drain, a withdrawal and an eviction are all *departures*, whose rules are in `core/src/departure.rs`:
+//!
+//! 1. A cause reaches `Node::depart` (`node/departure.rs`), on any thread. If it halts the grains, that happens before
+//!    the call returns.
+//! 2. The root actor starts the task in `cluster/departure.rs`, and passes any later shutdown to the same machine.
+//! 3. `instance/leave.rs` does the work of each stage. The last host of a kind first deactivates its grains in rounds,
+//!    and may wait for a successor (`instance/wind_down.rs`). The directory then drains topics and singletons first,
+//!    and local kinds last.
+//! 4. `telemetry/losses/tally.rs` counts what becomes of the grains, and the result of a shutdown follows from its
+//!    report. `system/gossip/losses.rs` reports any loss to the other members.
+//! 5. `cluster/departure.rs` starts the next node instance, or closes the connections.
+
 mod leave;
 mod wind_down;
 

@@ -2,6 +2,19 @@
 //!
 //! Stored data belongs to an identity. The activations of a local grain share theirs, so each commit that changed such
 //! data would make the others stale.
+//!
+//! | attempt | result |
+//! | --- | --- |
+//! | The kind has a stored state, an index, a collection, a job or a singleton. | `ConfigError` |
+//! | A call to the grain has an idempotency key. | `FAILED_PRECONDITION` |
+//! | The grain schedules a call, subscribes, or changes an SQL table. | `FAILED_PRECONDITION` |
+//! | A host of the kind calls `subscribe_grain` for the grain. | `FAILED_PRECONDITION` |
+//! | A turn sends the grain a durable call, a scheduled call or a fallback. | `FAILED_PRECONDITION` for that turn |
+//! | Such a turn runs on a member that lacks the kind. | a final failure on arrival |
+//! | A trait grain uses `State`, `Rows` or reminders. | `StorageError::Invalid` |
+//!
+//! Each member follows its own setting of whether a kind is local, also in a rolling upgrade. `deactivate` and the
+//! admin's page of a grain refer to the activation on the member that is asked.
 
 use gristmill_core::transaction::{Outgoing, StoredCall};
 use gristmill_storage::StorageError;

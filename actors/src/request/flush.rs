@@ -16,6 +16,12 @@
 //!
 //! The activation of a local grain forwards nothing, and may run alongside the next one. Its member therefore also
 //! waits until it has handled the messages in its mailbox.
+//!
+//! # Limits
+//! A flush normally delays the sender by one or two round trips. Forwarded messages can still be overtaken if the
+//! former member does not confirm them within half of the request timeout, if its backlog is full, if the sender's full
+//! PID cache evicts the grain, or if they are forwarded more than three times. They can also be lost if that member
+//! dies or leaves first, or if the sending node rejoins.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;

@@ -3,6 +3,10 @@
 //! Such a node calls the owner of each name. A cached activation is normally replaced when it ends, but a local grain
 //! stays active when its owner changes. So the node replaces it after a topology change, behind a
 //! [`flush`](super::flush). It cannot tell which kinds are local. Any other grain has moved, and needs a lookup anyway.
+//!
+//! The change follows one request timeout after the new topology, and reaches an activation with its own state. Later
+//! messages wait for at most half of that timeout until the previous activation has handled the earlier ones. While the
+//! node reads a stream of the grain, its calls and its new streams stay with the previous activation.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,6 +6,10 @@
 //!
 //! The thread also runs the [`Watchdog`] and the CPU monitor. It ends with the node, or with the application's runtime:
 //! dropping that still closes the node's ports and releases its storage backend before it returns.
+//!
+//! Only `PostgresStorage` is called from this thread. Other backends are called on the application's runtime. The whole
+//! control plane stays there in two setups for tests: with a custom `Network`, and on a current-thread runtime with
+//! Tokio's feature `test-util`.
 
 use std::future::poll_fn;
 use std::io;

@@ -13,6 +13,23 @@
 //! 5. It returns after its [`Probation`].
 //!
 //! Rounds are counted instead of time, so that a stall of this process counts once. This module is not a stable API.
+//!
+//! # Who withdraws
+//! The member with the most broken links does (`links/election.rs`). Members withdraw one at a time, and the only host
+//! of a kind never does. None withdraws if half of the hosts would have to, or while a host is leaving, is unreachable
+//! or has lost the witness. The calls then stay relayed, like those of a client, which stays ready.
+//!
+//! The grains of the elected member still work, so it has a grace period of 30 s and cancels no commit. It returns when
+//! it has reached all members directly for ten rounds. That probation doubles, up to ten minutes, whenever it has to
+//! withdraw again within ten minutes. Without a witness, it never forms a cluster alone, but waits for a seed.
+//!
+//! # Where the code is
+//! Member A cannot reach B, but C reaches both. The files are under `actors/src/`.
+//!
+//! 1. `system/links.rs` finds that a lane to B is silent, and pings B directly and through C (`system/links/check.rs`).
+//! 2. `Peers::route` wraps A's requests for C, where `system/remoting/relay.rs` passes them on. A relay carries calls,
+//!    streams and the handover, but neither one-way messages nor the cancellation of a call.
+//! 3. If the break lasts, A and B ask all hosts for their links (`system/links/survey.rs`), and one of them withdraws.
 
 mod election;
 #[cfg(test)]

@@ -24,6 +24,24 @@
 //! - A client finds the members through the roster too (`query`).
 //! - While some members lack the witness, the rules of `partition` apply in addition.
 //!
+//! # An eviction, file by file
+//! Members A and B use the witness, and B's host fails.
+//!
+//! 1. Five times per second, A reads the roster, which renews its lease, and probes its neighbour. The driver is
+//!    `actors/src/system/member_list/witness.rs`.
+//! 2. A suspects B (`detector.rs`), pings all members, and writes a motion against the silent ones
+//!    (`witness/motion.rs`).
+//! 3. After B's lease, A writes the roster without B. Its readers mark B as dead (`machine/witnessed.rs`).
+//!
+//! Without the witness, `partition.rs` decides by majority instead. If B only loses the database, it withdraws
+//! (`witness/access.rs`, and `actors/src/cluster/departure/withdrawal.rs`). If all members lose it, a starting node
+//! offers itself as their proxy (`offers.rs` and `proxy.rs`, next to the driver). They then read and write the roster
+//! through that node, admit it, and withdraw.
+//!
+//! # Load
+//! While leases depend on acks, each member pings all others five times per second, so the load grows with the square
+//! of the cluster size. That is so in an outage, and also while a round trip to the backend takes more than 0.2 s.
+//!
 //! # Source
 //! The conditional write follows the membership table of Orleans, and the lease during an outage follows Patroni's
 //! failsafe mode. Design decision 28 has the alternatives.

@@ -23,6 +23,28 @@
 //!    A member is not ready while it fails to start grains that it has taken from a member that stays.
 //!
 //! The limits are those of the handover. This module is not a stable API.
+//!
+//! # Where the code is
+//! A move passes through these files. Those marked *actors* are under `actors/src/`, and the others are next to this
+//! one.
+//!
+//! 1. A new topology drains the grain (`activations/drain.rs`). After its last commit, the activation packs a parcel
+//!    (*actors* `grain/moving.rs`).
+//! 2. The directory keeps the parcel in the grain's slot (`activations/parking.rs`).
+//! 3. The new owner fetches a copy and releases the original (`activations/transfer.rs`, carried by *actors*
+//!    `system/placement/transfer.rs`).
+//! 4. The owner starts the grain from the copy. A failure parks it again (`activations/arrivals.rs`).
+//!
+//! | part of a parcel (*actors* `call/parcel.rs`) | packed in | unpacked in |
+//! | --- | --- | --- |
+//! | the state and timers of a movable grain | `grain/struct_grain/host/moving.rs` | the same file |
+//! | the message of `hand_over` | `grain/moving.rs` | the same file |
+//! | a commit in doubt, with two states | `grain/struct_grain/host/moving.rs` | `grain/cell/arrival.rs` |
+//! | a parked flush | `persistence/driver/flusher.rs` | `grain/cell/arrival.rs` |
+//!
+//! `deactivation.rs` says which ends keep the memory and the flush, and *actors* `telemetry/losses.rs` reports each
+//! loss. An untyped topic passes its unstored subscribers to `hand_over`. The other memory of topics moves without a
+//! parcel, through *actors* `system/topic/handover.rs`.
 
 use alloc::string::String;
 use alloc::sync::Arc;

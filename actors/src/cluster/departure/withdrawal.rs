@@ -3,6 +3,17 @@
 //!
 //! Unlike an eviction or a drain, this happens without the consent of the program or of an operator. So the process can
 //! make calls throughout, and keeps its subscriptions and its shared values.
+//!
+//! After a fault of the storage backend, the steps are:
+//!
+//! 1. It leaves with a grace period of one `probe_interval`. Commits that take longer are cancelled, and such steps of
+//!    jobs are repeated. It waits until its parcels are fetched, as in a drain.
+//! 2. It runs as a client, which exchanges no shared values.
+//! 3. When its reads have succeeded for 4 s, it rejoins with a new id, and emits `WithdrawalEnded`.
+//!
+//! Its streams of topics stay open, but may miss what is published during step 1. The streams of a topic that it hosted
+//! may miss messages from the loss of the database until then. Streams that it reads from grains are interrupted in
+//! steps 1 and 3. `core/src/membership/links.rs` has the differences after a broken link.
 
 use std::sync::Arc;
 

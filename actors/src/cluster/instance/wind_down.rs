@@ -3,6 +3,25 @@
 //! Once that member is leaving, the kind cannot be called. So it deactivates its grains while it still owns them. Their
 //! calls activate other grains, which it deactivates in the next round. It may then wait for a successor, because it
 //! admits no member once it is leaving.
+//!
+//! # Rounds
+//! A member is a last host if all other hosts of the kind shut down too. A peer that does not respond within half a
+//! second counts as one that stays, unless this member waits for a successor.
+//!
+//! The first round also deactivates the grains of other kinds that are busy or have `on_deactivate`, including local
+//! ones, because they may still call the kind. Each round waits for the grains of the peers that shut down, and may
+//! take half of the time that is left. There are at most eight rounds. The calls of any later hook fail.
+//!
+//! Meanwhile, only the methods and hooks of grains and hosted actors on those members can activate a grain of the kind.
+//! At-most-once and untyped topics can do so in the first four rounds. Other calls fail without having run, including
+//! those of a spawned task.
+//!
+//! # The successor
+//! The member waits only if the rounds have left a parcel or a grain of such a kind. It asks its peers every 250 ms,
+//! and leaves once each of those kinds has a host that has answered that it stays. The wait shares the deadline of the
+//! rounds, so it takes no time from the hooks.
+//!
+//! Without `wait_for_successor`, memory waits up to half a second for a peer that stays, which may be in its warm-up.
 
 use std::time::Duration;
 

@@ -3,6 +3,13 @@
 //! One cell has all the evidence: its running turn awaits a grain that is in the call chain of a queued call. That call
 //! is refused shortly before its deadline, so that the error still reaches the callers who share the deadline. It is
 //! not refused earlier, because the turn may have a timeout of its own, or its reply may be in flight.
+//!
+//! Some deadlocks leave no such evidence in one cell, and only time out:
+//!
+//! - Three or more chains form a ring.
+//! - The caller of a grain has a shorter deadline than the call that the grain makes.
+//! - A call is made by a spawned task, a hosted actor or a trait grain's `on_activate`.
+//! - Both grains await their calls in a `FuturesUnordered`, or in a `join_all` of more than 30.
 
 use std::sync::atomic::Ordering;
 

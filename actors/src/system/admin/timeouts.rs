@@ -1,4 +1,7 @@
 //! Logs why a call got no answer. The grain's member is asked after the call has returned, so no caller waits for it.
+//!
+//! The errors `DeadlineExceeded` and `Overloaded` hold no cause, and neither does a `NotDelivered` whose deadline has
+//! passed. A node logs at most ten of them per second, and none for a call that it has shed itself for lack of CPU.
 
 use std::sync::Arc;
 use std::time::Duration;

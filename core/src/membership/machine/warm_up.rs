@@ -2,6 +2,10 @@
 //!
 //! It owns no grain of those kinds, so its crash loses none. It announces a kind as soon as no other host of it stays,
 //! and all of them when the time has passed. Members of every version adopt the kinds of a higher incarnation.
+//!
+//! The member keeps its id throughout. It is ready when it hosts all its kinds, and topics. The warm-up lasts longer
+//! while another member is suspected, because that one could not hand over its grains. A member that rejoins in the
+//! same process has no warm-up.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;

@@ -1,4 +1,11 @@
 //! Tracks the grains that fail to start from their parcels: rule 9 of [moves](crate::placement::moves).
+//!
+//! Such a start is retried with a backoff of up to 5 s. A call does not wait for the retry, and fails with the cause.
+//! `deactivate` and `delete` give the parcel up, whereas idleness does not.
+//!
+//! Unless callers would retry the error, the member has a warning that names one such grain. It is also not ready if
+//! the grain has worked on a member that is still up, which stops the rollout of a bad version. The members that get
+//! the grains back in a rollback stay ready, or the rollback would stop too.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;

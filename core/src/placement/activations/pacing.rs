@@ -7,6 +7,15 @@
 //! 2. While many drains run, the end of one restarts the timeouts of those that began after it. This covers a very slow
 //!    store, and the drains that bypass the queue.
 //! 3. A shutdown gives up the limit if the queue would outlast its grace period, since the hooks may be independent.
+//!
+//! Idleness, the memory budget, a handover, a drain and a shutdown are all paced. Urgent drains bypass the queue: that
+//! of a grain for which a caller waits, of one that stops itself, and of those that the memory budget ends while the
+//! process is above 75 % of its limit. A requested deactivation and a discard bypass it too, and their timeout is never
+//! restarted.
+//!
+//! By rule 2, a hook that hangs is stopped one timeout after those ahead of it have finished. The calls that a hook
+//! awaits keep their own deadlines. For rule 3, the rate is measured at least every second, and the queue should be
+//! empty after three quarters of the grace period.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;

@@ -1,4 +1,18 @@
 //! The changes at the start and the end of an activation. No message causes them, so they end their turns themselves.
+//!
+//! # When the hooks run
+//! They are postponed until the grain has work: a call, a scheduled call that is due, a job, or a message of a topic to
+//! which it is subscribed. A late message therefore cannot undo a deletion or a deactivation, although the grain is
+//! listed as active until it is idle. `delete()` runs no hook either.
+//!
+//! Singletons, local grains and grains whose memory has moved run `on_activate` at once. So does a grain whose hook has
+//! failed on this member, until the hook succeeds or the stored state is changed or deleted. A second activation thus
+//! repeats a failed hook, and its callers receive the error.
+//!
+//! # Jobs
+//! A job that waits for the state sees the change of a hook, tick or presence call while the grain is active. If the
+//! activation ends first, the job sees it only in the next one, which nothing starts for that purpose. The exception is
+//! a change by `on_deactivate`, if a caller has also changed the grain in the same activation.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::Ordering;
