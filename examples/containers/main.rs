@@ -148,7 +148,7 @@ async fn call(context: ClusterContext, caller: usize) -> Result<Calls, RequestEr
                 Ok(balance) => {
                     calls.answered += 1;
                     ran += 1;
-                    // It may be lower: the state is lost when the grain moves.
+                    // It may be lower: the state is lost when its member is killed or evicted.
                     assert!(balance <= ran, "{balance} after {ran} calls that may have run");
                 }
                 Err(RequestError::UnknownOutcome { .. } | RequestError::DeadlineExceeded { .. }) => {

@@ -6,17 +6,18 @@ use tokio::signal::ctrl_c;
 #[cfg(unix)]
 use tokio::signal::unix::{SignalKind, signal};
 
-#[derive(Default, Clone)]
+/// A player's points in a running match. They survive a deploy, but not a crash or an idle minute.
+#[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
 pub struct Account {
-    cents: i64,
+    points: i64,
 }
 
-#[gristmill::grain(memory)]
+#[gristmill::grain(memory, movable)]
 impl Account {
-    /// Adds to the balance and returns it.
-    pub fn deposit(&mut self, cents: i64) -> i64 {
-        self.cents += cents;
-        self.cents
+    /// Adds to the points and returns them.
+    pub fn deposit(&mut self, points: i64) -> i64 {
+        self.points += points;
+        self.points
     }
 }
 
