@@ -1,4 +1,8 @@
 //! The statements that two idle members send to PostgreSQL.
+//!
+//! Each sends fewer than 10 in a second: 5 for the witness and the storage ownership (2 without a witness), 1.1 each
+//! for due calls and due reminders, 1.8 for warnings and silent sessions, and 0.4 for maintenance. To list them, run
+//! `cargo test --workspace --test data idle -- --include-ignored --nocapture`.
 
 use std::time::{Duration, Instant};
 

@@ -6,6 +6,10 @@
 //! - the calls that were appended after the last horizon, by their sequence numbers;
 //! - the inboxes that were not empty, each from its first call;
 //! - the `D` rows from shortly before the first one that was left.
+//!
+//! It reads the whole slot after 10 minutes, and then whenever the snapshot's age has doubled, but at least every
+//! 6 hours. In between, it still finds a missed call within a second. A scheduled call waits for the next pass only if
+//! it was stored more than 12 s after its due time, including clock skew, and its grain deactivated within a second.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

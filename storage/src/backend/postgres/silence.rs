@@ -11,6 +11,20 @@
 //! So members also [terminate](TERMINATE) each other's sessions once those have waited for longer than their own client
 //! would wait for a response. A session that waits for its client is not committing, so this only rolls back.
 //! A Citus coordinator reports a wait for a worker as one for its client, so whatever may run long declares a timeout.
+//!
+//! # Timeouts
+//!
+//! | silent during | the member waits | the server waits |
+//! | --- | --- | --- |
+//! | a commit | 3 s, plus 1 s per MiB | the same, if it blocks a grain |
+//! | a query of the application | the deadline plus 3 s, at most 60 s | the same |
+//! | a load or scan | 3 s; 60 s once the response has begun | 60 s; 4 s on Citus |
+//! | a script | 60 s | 60 s |
+//! | idle time | 1 s of its next use | 60 s |
+//!
+//! The server counts from the last statement that it received, and completes that first. If a host has vanished, TCP
+//! keepalives shorten the longer times to 10 s. The member's times exclude the delays of its own runtime. Members look
+//! for silent sessions after a lock wait and every 5 s. On the workers of Citus, only those that connect there do.
 
 use std::time::Duration;
 

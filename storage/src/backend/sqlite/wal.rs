@@ -6,6 +6,9 @@
 //!
 //! The file then shrinks to the limit. Commits do not pause twice for the same read. If slow reads of different
 //! processes overlap without a gap, the log grows until there is one, and the pauses take at most a tenth of the time.
+//!
+//! The log can exceed the limit by one transaction of each member. Loads never pause. Other programs that write, and
+//! members of version 0.1.1, ignore the limit.
 
 use std::fs::File;
 use std::io::{Seek as _, SeekFrom};

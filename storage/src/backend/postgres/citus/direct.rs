@@ -3,6 +3,12 @@
 //! Any node of Citus routes a statement to its shard, so the choice of a node affects only the cost. That holds as long
 //! as the node belongs to the cluster: one that was removed or replaced keeps its old metadata. So a worker is used
 //! only for a short time after the coordinator has named it.
+//!
+//! Some work always uses the coordinator: the application's SQL, listings, reminders, the witness, the numbers of
+//! durable calls, commits above 512 KiB, and the retry of a request that has failed by itself on a worker.
+//!
+//! While a worker hangs, the others cannot end the commits that they have sent to it. The grains of those commits can
+//! be read, but not changed, and their members fall back to the coordinator.
 
 mod checks;
 

@@ -2,6 +2,11 @@
 //!
 //! There is one part for each slot, and one shard for each part. All data of a grain is in the part of its slot, so the
 //! polls of a slot read one shard too. An index is placed like a grain, so that a query sees one snapshot of it.
+//!
+//! Grains share 512 advisory locks, whose first key is 1735551347. A commit that awaits recovery therefore also delays
+//! the reads of one in 512 other grains for each grain that it changes. A large batch can hold all locks of a worker.
+//!
+//! Apart from the application's SQL, only listing or counting grains, listing calls and `copy_storage` read all shards.
 
 use std::ops::Range;
 

@@ -5,6 +5,12 @@
 //!
 //! A worker is healthy for a short time after a commit on it has succeeded. One that hangs therefore needs no
 //! detection, and only the commits that need it find out whether it is back.
+//!
+//! A worker that hangs thus leaves the queue within a second, for which the other calls there may wait. A batch that
+//! was sent until then fails as a whole. That is one batch for each member, unless more full ones were waiting.
+//!
+//! A batch visits its shards one after another, so parallel transactions are faster on workers with idle cores. In the
+//! benchmark `turns`, the queue doubles the atomic transfers of 200 callers on one member, and gains nothing on three.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

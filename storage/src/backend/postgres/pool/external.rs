@@ -1,6 +1,11 @@
 //! The application's pool, which it may also use for other work.
 //!
 //! That pool logs in whenever it has no idle connection. While logins fail, work therefore waits here until it has one.
+//!
+//! The backend does not control that pool's logins, so it protects the open connections less well than its own. Until a
+//! login has failed, work waits for its own login, even if that hangs. Until the server has refused one, a broken
+//! connection closes all idle ones. SQL that changes the session always closes its connection, as it does behind a
+//! pooler. A built-in pool of one connection does that too, but only until a login has failed.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -2,6 +2,10 @@
 //!
 //! A *login* is any attempt to open a connection. While logins fail, work waits for the connections that are open, and
 //! only a periodic probe logs in. Without an open connection, the failure is an outage.
+//!
+//! A node learns of the failure only when it next needs a connection. It then keeps its idle connections, since it
+//! could not replace them. If the server is full, all but one still time out, so that other members can connect. If
+//! only the reserved connection is left, it serves all work. If none is left, work waits for the logins in flight.
 
 use std::time::Duration;
 

@@ -3,6 +3,9 @@
 //! With this driver, only the simple query protocol returns text, and only the extended one takes values and refuses a
 //! second statement. A cursor combines both. The server attributes the work of a cursor to its `FETCH`, which therefore
 //! repeats the query in a comment.
+//!
+//! `pg_stat_statements` thus has two entries for each text. The backend's own statements take a fixed number, plus a
+//! few for each size in MiB of the commits above 1 MiB.
 
 use gristmill_messages::StableHasher;
 

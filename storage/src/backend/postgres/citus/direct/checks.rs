@@ -1,4 +1,11 @@
 //! The checks that a worker must pass before this member sends it statements.
+//!
+//! The member warns of a worker, and uses the coordinator instead, if:
+//!
+//! - it cannot connect to the worker, or the worker cannot connect to another one that is running;
+//! - the worker's address leads it to another server or database than it leads the coordinator;
+//! - the worker's metadata is not in sync, or its `search_path` finds other tables;
+//! - `citus.recover_2pc_interval` is -1 there. An interval above 10 s is only a warning.
 
 use std::sync::Arc;
 use std::time::Duration;
