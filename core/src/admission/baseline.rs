@@ -40,6 +40,8 @@ pub(super) struct Baseline {
     mean: MeanLatency,
     /// The baseline that these two suggest.
     pub(super) suspected: Micros,
+    /// An estimate that was dropped because no call could use it, and that no commit has disproved since.
+    pub(super) unusable: Micros,
     /// A new suspicion needs a round trip to open the window. That postpones a round that began before this time.
     pub(super) opens_until: Micros,
     /// About the highest latency among the last commits.
@@ -126,6 +128,7 @@ impl Baseline {
     /// `rows` are those of calls. Background work has no demand, because it takes what is left.
     #[inline]
     pub(super) fn record(&mut self, now: Micros, latency: Micros, rows: u16) {
+        self.unusable = self.unusable.min(latency);
         if self.has_overtaken(now - latency) {
             return;
         }

@@ -152,14 +152,15 @@ impl<T> Queue<T> {
 
     /// Whether more capacity would shorten its waits. It would not if most of the latency is the baseline.
     pub(super) fn lacks_capacity(&self, now: Micros, window: &Window) -> bool {
-        let is_queueing = self.is_read || window.baseline.is_mostly_queueing();
+        let is_queueing = self.is_read || window.baseline.is_mostly_queueing() && !self.waits_at_any_capacity(window);
         self.is_saturated(now) && self.round.was_limited(now) && is_queueing
     }
 
     /// Whether an estimate of the baseline exceeds the latency that its timeout allows. Its waits then show no lack of
     /// capacity. A measured baseline raises the allowed latency.
     pub(super) fn waits_at_any_capacity(&self, window: &Window) -> bool {
-        !self.is_read && window.baseline.highest() > window.allowed_latency(Class::Call, self.permits.timeout)
+        let baseline = window.baseline.highest().max(window.baseline.unusable);
+        !self.is_read && baseline > window.allowed_latency(Class::Call, self.permits.timeout)
     }
 
     /// Whether it has commits of calls in flight that can succeed if the estimates of the baseline are right.
@@ -403,6 +404,9 @@ impl<T> Queue<T> {
             let is_burst = self.round.has_caught_up(self.waiting());
             let waits_for_backend = self.delays_commits() && window.baseline.may_have_queued(now - latency);
             if self.class != Class::Background && waits_for_backend && !is_burst && may_refute {
+                if self.waits_at_any_capacity(window) {
+                    window.baseline.unusable = window.baseline.unusable.max(window.baseline.highest());
+                }
                 window.baseline.note_excess();
             }
             // The first round of reads may have ended while their permits were still growing.

@@ -465,6 +465,25 @@ fn calls_that_cannot_wait_for_slow_commits_are_no_overload() {
     }
 }
 
+/// After 2 s, commits take 1.2 s. All calls have a timeout of 1 s.
+#[test]
+fn shedding_for_slow_commits_is_not_reported_as_overload() {
+    let mut controller = Controller::default();
+    let mut in_flight = VecDeque::new();
+    for now in (0..10_000).step_by(5) {
+        while let Some((_, grant)) = in_flight.pop_front_if(|(end, _)| *end <= now) {
+            controller.finish(at(now), grant, ONE_ROW);
+        }
+        let urgent = Work { deadline: Some(Deadline::new(at(now), at(now + 1_000))), ..call("urgent", now) };
+        let decision = controller.request(at(now), &urgent, 0, "urgent");
+        let granted = if let Decision::Granted(grant) = decision { Some(grant) } else { None };
+        let polled = from_fn(|| controller.poll(at(now))).filter_map(|(_, grant)| grant);
+        let latency = if now < 2_000 { 10 } else { 1_200 };
+        in_flight.extend(polled.chain(granted).map(|grant| (now + latency, grant)));
+        assert_eq!(controller.report(at(now)).overloaded_for, None, "at {now} ms");
+    }
+}
+
 /// One grain. It commits one batch at a time, and a row takes 5 ms.
 #[derive(Default)]
 struct HotGrain {
