@@ -151,7 +151,7 @@ impl Operator {
     /// Makes a member hand over its grains as in a graceful shutdown, and rejoin without hosting any. Returns its new
     /// id once it has rejoined. It stays drained until [`host`](Self::host) is called or its process restarts.
     ///
-    /// Its process can make calls throughout. As after an [eviction](crate::OnEviction::Rejoin), its topic
+    /// Its process can make calls throughout. As after an [eviction](crate::OnEviction::Rejoin), its
     /// streams of topics end and its shared values are removed.
     ///
     /// # Errors
