@@ -4,15 +4,16 @@
 //! A caller runs `alice.pay(…).once(key)`, which sends a durable call to bob. The rules are in
 //! `core/src/transaction/`, here called *core*.
 //!
-//! 1. `grain/cell/transactions.rs` holds the call while its key is looked up (*core* `batch/idempotency.rs`). A filter
-//!    spares most new keys that lookup. An activation looks up the keys in its mailbox together with its record
-//!    (`driver/read.rs`).
+//! 1. `grain/cell/transactions.rs` holds the call while its key is looked up (*core* `batch/idempotency.rs`). Most new
+//!    keys need no lookup, thanks to *core* `batch/key_filter.rs`. An activation looks up the keys in its mailbox
+//!    together with its record (`driver/read.rs`).
 //! 2. The method runs on a clone of the state (`grain/struct_grain/host/changes.rs`). *core* `batch/turn.rs` collects
 //!    its effects, and *core* `row_read.rs` merges stored rows with pending changes.
 //! 3. `driver/turns.rs` passes the turn to the activation's `Machine`, which adds it to a batch (*core*
 //!    `batch/pipeline.rs`). The next turn starts at once.
 //! 4. *core* `machine/committing.rs` makes one commit of the state, the reply and a row in bob's inbox. It goes through
-//!    `node/store.rs` to the backend, which may combine the commits of many grains.
+//!    `node/store.rs` to the backend, which may combine the commits of many grains
+//!    (`storage/src/backend/postgres/batch.rs`).
 //! 5. The caller gets its reply, and bob is woken. If that wake is lost, *core* `slot/sweeper.rs` finds the row.
 //! 6. Bob's machine takes the call from the wake, or else reads his inbox, and queues a ticket in his mailbox. *core*
 //!    `delivery/reader.rs` hands out the calls in order, and writes attempt markers.

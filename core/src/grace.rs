@@ -13,7 +13,7 @@
 //! | asking the other hosts whether they shut down too | up to an eighth, and at most 0.5 s |
 //! | running steps of jobs, on the last host of their kind | all but a reserve of a quarter, which is at most 5 s |
 //! | subscribers that catch up, on the last host of topics | up to a quarter of what remains |
-//! | the rounds of a last host, and its wait for a successor | until up to twice the last flush's share is left |
+//! | the rounds of a last host, and its wait for a successor | all but at most twice the last flush's share |
 //! | ending the subscriptions | up to a quarter of what remains, and at most 5 s |
 //! | local grains | at least the last quarter of what remains |
 //! | the last flush | the last eighth, and at most 2 s |

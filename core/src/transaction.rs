@@ -23,7 +23,7 @@
 //! lost, and clocks may be skewed. So no rule relies on a timeout: each change that depends on a read carries a
 //! condition that the storage backend checks.
 //!
-//! The module `persistence` of `gristmill-actors` follows one such call through the files of both crates.
+//! `actors/src/persistence.rs` follows one such call through the files of both crates.
 //!
 //! # Machines
 //! | machine | one per | decides |

@@ -13,8 +13,9 @@ use std::time::SystemTime;
 use crate::error::StorageError;
 
 /// An SQL statement with its bound values, for `Turn::execute` and `GrainContext::query`. Parameters are written `$1`,
-/// `$2` and so on, in both PostgreSQL and SQLite. They can repeat, in any order. SQLite also accepts `?`, `?1` and
-/// `:name`, but not mixed with `$1`.
+/// `$2` and so on, in both PostgreSQL and SQLite.
+///
+/// Parameters can repeat, in any order. SQLite also accepts `?`, `?1` and `:name`, but not mixed with `$1`.
 ///
 /// ```
 /// # use gristmill_storage::Sql;

@@ -1,8 +1,10 @@
 //! Deletion of a grain through its reference.
 //!
 //! The request normally goes to the grain's activation. If there can be none, a node with a storage backend deletes the
-//! data itself. If it does not host the kind, it scans the kind's indexes for the grain's entries. A client may do so
-//! while the kind's last host is still leaving. An activation there then ends as it does after a late commit.
+//! data itself. If it does not host the kind, it scans the kind's indexes for the grain's entries.
+//!
+//! A client's topology has no leaving members, so it may delete the data while the kind's last host is still leaving.
+//! An activation there then ends as it does after a late commit.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -43,7 +45,8 @@ impl GrainRef {
     /// A member can also delete a grain whose `on_activate` fails, or whose kind no member hosts; a client without a
     /// storage backend cannot. A [hosted actor](crate::Kind::actor) rejects the deletion.
     ///
-    /// The deletion fails while the last host of the kind is leaving, because the grain may still be there.
+    /// On a member, the deletion fails while the last host of the kind is leaving, because the grain may still be
+    /// there.
     ///
     /// # Errors
     /// See [`RequestError`]. It is safe to retry.

@@ -22,8 +22,6 @@
 //! - A part without a record leaves a receipt, which expires a day after `idempotency_retention`. A condition creates
 //!   no record, except on a custom backend, which may be unable to lock a missing one.
 //! - At-most-once messages of different parts have no order.
-//! - Programs for version 0.1.4 may need their statements in the order of the visits. A commit that the database
-//!   rejects in the order of the arguments is therefore repeated in that one.
 
 mod attempts;
 pub(crate) mod hop;

@@ -10,8 +10,8 @@
 //! # Limits
 //! The order holds until a message is sent. After that:
 //!
-//! - A call that is refused and retried may be overtaken, and so may one that the transport splits into parts of 64
-//!   KiB.
+//! - A call that is refused and retried may be overtaken, and so may one that the transport splits into parts of
+//!   64 KiB.
 //! - In a burst to an activation that has already ended, one-way messages may overtake the calls. The calls stay in
 //!   order, unless the node learns of the deactivation from another source meanwhile, or the task stalls for 100 ms.
 //! - Relayed calls in flight may be overtaken when the link heals or the relay changes.

@@ -35,7 +35,7 @@
 //!    `system/placement/transfer.rs`).
 //! 4. The owner starts the grain from the copy. A failure parks it again (`activations/arrivals.rs`).
 //!
-//! | part of a parcel (*actors* `call/parcel.rs`) | packed in | unpacked in |
+//! | part of a parcel (*actors* `call/parcel.rs`) | packed in *actors* | unpacked in *actors* |
 //! | --- | --- | --- |
 //! | the state and timers of a movable grain | `grain/struct_grain/host/moving.rs` | the same file |
 //! | the message of `hand_over` | `grain/moving.rs` | the same file |
@@ -43,8 +43,7 @@
 //! | a parked flush | `persistence/driver/flusher.rs` | `grain/cell/arrival.rs` |
 //!
 //! `deactivation.rs` says which ends keep the memory and the flush, and *actors* `telemetry/losses.rs` reports each
-//! loss. An untyped topic passes its unstored subscribers to `hand_over`. The other memory of topics moves without a
-//! parcel, through *actors* `system/topic/handover.rs`.
+//! loss. *actors* `system/topic.rs` says how the memory of a topic moves.
 
 use alloc::string::String;
 use alloc::sync::Arc;

@@ -13,6 +13,14 @@
 //!
 //! Each commit is conditional on the noted version, which any subscription changes. So it is safe to abandon a cleanup,
 //! to run several, and to apply a commit late.
+//!
+//! A cleanup runs every hour, and removes the topics that then stay unchanged for five minutes. A durable publication
+//! is a change. A shorter `idempotency_retention` shortens both times, the second to no less than a minute. The cleanup
+//! covers untyped topics too, and what earlier versions have left.
+//!
+//! If there are unused topics, the search reads up to about 128 rows of each grain that has collections or
+//! subscriptions. The interval grows with the database, so that searches take about 1 % of the time. A restart begins a
+//! new search.
 
 #[cfg(test)]
 mod tests;

@@ -43,7 +43,7 @@
 //! 13. The error of a method counts only if no later grain [has an answer](super::AtomicKeys::find_answer) to the key.
 //!     Otherwise the attempt continues as a duplicate.
 //!
-//! The module `request::atomic` of `gristmill-actors` follows a call through the files that apply these rules.
+//! `actors/src/request/atomic.rs` follows a call through the files that apply these rules.
 
 #[cfg(test)]
 mod tests;

@@ -19,8 +19,9 @@
 //! While a commit is in doubt, changes wait within their deadlines. Reads wait only until the backend answers a read.
 //! An undone turn does not stop its grain, even if it has asked for that.
 //!
-//! The activation still ends if another one has written the record, or if no fence can resolve the commit. That applies
-//! to a deletion, and to the commit of a stored grain without a record, unless it creates that of a write-behind grain.
+//! The activation still ends if another one has written the record, or if no fence can resolve the commit. No fence can
+//! resolve a deletion, or the commit of a stored grain that has no record yet. The exception is a commit that creates
+//! the record of a write-behind grain.
 
 pub mod moved;
 

@@ -19,8 +19,8 @@
 //! the `deactivation_timeout`, a failing flush is retried until the database has been up for 5 s. It then passes to the
 //! next activation, even on the same member.
 //!
-//! A member that leaves reserves the last eighth of its grace period for flushes, and at most 2 s. When that reserve
-//! begins, it cancels the running turns of kinds that write behind.
+//! A member that leaves reserves the end of its [grace period](crate::grace) for flushes. When that reserve begins, it
+//! cancels the running turns of kinds that write behind.
 //!
 //! If the grain moves or has unsaved changes, an `on_deactivate` without a durable effect is written behind too, and
 //! shares the fate of the last flush. One with a durable effect waits for the database until it is cut off. The state

@@ -1,8 +1,9 @@
 //! Lists what the check does not cover, for the contract file and the output of the test.
 //!
-//! A file has no record of what its release did not check. That of 0.1.2 lacks defaults, conversions, constraints,
-//! topics, metadata and steps. It passes `assert_contract` while its types are unchanged, but `ContractCheck` asks for
-//! a new recording. Those of 0.1.3 and 0.1.4 lack atomic steps, so a change of only those passes.
+//! A contract file records only what the release that wrote it has checked. A file of 0.1.2 lacks defaults,
+//! conversions, constraints, topics, metadata and steps. It passes `assert_contract` while its types are unchanged, but
+//! `ContractCheck` asks for a new recording. Those of 0.1.3 and 0.1.4 lack atomic steps, so a change of only those
+//! passes.
 
 use super::place::{MAX_PLACES, places};
 use super::shape::{Shape, Side};

@@ -55,8 +55,8 @@ impl WorldBuilder {
     /// Adds faults that last up to two minutes instead of ten seconds, so that your timeouts expire, and database
     /// outages that end at a different time for each member. Such runs take longer, and each seed has other faults.
     ///
-    /// Each commit gets a run in which its grain cannot commit for two minutes, while the others continue. Such a run
-    /// takes a few seconds. Some seeds also get one long crash, stall, partition or outage.
+    /// In some runs, one grain cannot commit while the others continue. Some seeds get a long crash, stall,
+    /// partition or outage.
     pub const fn long_faults(mut self) -> Self {
         self.0.has_long_faults = true;
         self
@@ -80,8 +80,7 @@ impl WorldBuilder {
     /// [`only_rolling_restarts`](Self::only_rolling_restarts) excludes the last, unless the
     /// [`shutdown`](Self::shutdown) waits for a successor.
     ///
-    /// The new member starts within 3 s of that shutdown. The surge adds one run for each turn or commit, and half of
-    /// the seeds get one of these deploys. In the history, extra members have the next free numbers.
+    /// This adds runs. In the history, extra members have the next free numbers.
     pub fn surges(mut self) -> Self {
         self.0.deploys.extend([Action::Surge, Action::SurgeUpgrade, Action::ScaleOut, Action::ReplaceAll]);
         self
@@ -91,8 +90,8 @@ impl WorldBuilder {
     /// after three crashes, and stops no other member. It also occurs with
     /// [`only_rolling_restarts`](Self::only_rolling_restarts).
     ///
-    /// It adds one run for each turn or commit, and occurs in some seeds. The member resets the movable grains that it
-    /// has taken over, unless you [`configure`](Self::configure) a `warm_up`. A deploy waits for each warm-up to end.
+    /// This adds runs. The member resets the movable grains that it has taken over, unless you
+    /// [`configure`](Self::configure) a `warm_up`. A deploy waits for each warm-up to end.
     pub fn crashing_version(mut self) -> Self {
         self.0.deploys.push(Action::CrashLoop);
         self

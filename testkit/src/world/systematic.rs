@@ -2,6 +2,12 @@
 //!
 //! A commit adds about four runs, and each wait in `may_crash` two short ones. Up to three runs also wait for the real
 //! clock's next second, to expose a job that reads it.
+//!
+//! `long_faults` adds a run for each commit, in which its grain cannot commit for two minutes. That takes a few real
+//! seconds. `surges` and `crashing_version` each add a run for each turn or commit.
+//!
+//! The random plans use these options too. Half of the seeds get a deploy of `surges`. If it replaces all members, the
+//! new one starts within 3 s of their shutdown.
 
 use std::time::Duration;
 

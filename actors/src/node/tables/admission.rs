@@ -6,16 +6,19 @@
 //!
 //! | work | where it waits | file |
 //! | --- | --- | --- |
-//! | a call, a one-way message, a tick, the first part of an atomic call | at the front of the mailbox | `grain/cell/admission.rs` |
+//! | a call, a one-way message or a tick | at the front of the mailbox | `grain/cell/admission.rs` |
+//! | the first part of an atomic call | the same | the same |
 //! | an activation | before `on_activate` | the same |
 //! | the first query of a read or of a change in memory | in the query | `persistence/backend/admission.rs` |
-//! | a durable call, a message of a topic, a request of a job | outside the mailbox, also for the limits of its kind | `persistence/driver/background.rs` |
+//! | a durable call, a topic's message or a job's request | outside the mailbox | `persistence/driver/background.rs` |
 //! | a scan of an inbox or a schedule | in its task | `persistence/driver/io.rs` |
 //! | a flush, except the last one of an activation | before it takes its snapshot | `persistence/driver/flusher.rs` |
 //! | a reminder | before its call, and again before it is marked as done | `system/storage/reminders.rs` |
 //! | the wake of an inactive grain | in a queue of the sender, without a permit | `persistence/wakes.rs` |
 //!
-//! A job's direct call waits in its target's mailbox, and the job retries it if its deadline passes.
+//! Durable work also waits outside the mailbox for the limits of its kind (`core/src/work/concurrency.rs`, driven by
+//! `node/tables/permits.rs`). A job's direct call waits in its target's mailbox, and the job retries it if its deadline
+//! passes.
 //!
 //! `persistence/driver/pipeline.rs` holds the permit of the running turn, and suspends it while the method waits. The
 //! commit then takes it. Background work that was suspended waits for a new permit before its commit, unless a direct
@@ -26,13 +29,13 @@
 //!
 //! An activation for background work has its own queue, if its grain is in `background_targets.rs`. The sender of a
 //! wake or of a durable topic's message puts it there, and a lookup passes that on to the owner. A member activates
-//! further grains for a backlog only while few of that kind wait for a permit. One that does not host the kind sees
-//! only the time that activations take. Other activations are served newest first, so a new caller renews the request
-//! of one that waits.
+//! further grains for a backlog only while few of that kind wait for a permit. A member that does not host the kind
+//! sees only the time that activations take. Other activations are served newest first, so a new caller renews the
+//! request of one that waits.
 //!
-//! Permits do not limit the CPU. `system/cpu.rs` measures the scheduling delay, and `cpu.rs` publishes whether calls
-//! are shed. A call checks that where it enters the member: in `request/delivery.rs`, `request/atomic.rs`,
-//! `system/remoting/router.rs` or `by_identity.rs` next to it.
+//! Permits do not limit the CPU. `system/cpu.rs` measures the scheduling delay, and `node/tables/cpu.rs` publishes
+//! whether calls are shed. A call checks that where it enters the member: in `request/delivery.rs`,
+//! `request/atomic.rs`, `system/remoting/router.rs` or `by_identity.rs` next to it.
 
 use std::hash::BuildHasher as _;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,6 +1,6 @@
 //! Tracks whether an activation has the only copy of a changed state, so that its loss is reported exactly once.
 //!
-//! `lost_memory_states` thus counts a memory grain that has run a change, and is reset by a move or a failure.
+//! A memory grain thus counts in `lost_memory_states` if a move or a failure resets it after it has run a change.
 //! Idleness, `stop`, a deletion and a successful `on_deactivate` release the memory first.
 #![cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only struct grains track their memory"))]
 

@@ -4,8 +4,8 @@
 //! A grain *serves from memory* if it writes behind, is local, or is a memory grain that has run a change without a
 //! commit. Its changes share a mailbox with turns that need the backend, so those must not wait for an outage to end.
 //!
-//! - In a known outage, a turn that commits or reads fails with `ABORTED`, after at most 50 ms. Nothing would retry a
-//!   one-way message, so that of a memory grain which is not local waits for up to a minute instead.
+//! - In a known outage, a turn that commits or reads fails with `ABORTED`, after at most 50 ms. A one-way message to a
+//!   memory grain that is not local waits for up to a minute instead, because nothing would retry it.
 //! - Until the outage is known, such a turn delays the others, normally by at most 4 s. The commit of a memory grain
 //!   may take until its caller's deadline.
 //! - The next change waits for a commit, so that it is not undone with it. Commits less than 250 ms apart form a

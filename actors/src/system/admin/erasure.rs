@@ -3,9 +3,9 @@
 //! The calling node drives the [passes](gristmill_core::transaction::erasure). It reaches the storage backend through
 //! the [`Inspector`](crate::persistence::inspect::Inspector), and asks each host for its activations.
 //!
-//! In each pass, `persistence/inspect/search.rs` finds the stored grains, and `request/activations.rs` the active ones.
-//! `persistence/inspect/erase.rs` cancels the calls to them, and deletes them. No interceptor runs. The calling node
-//! keeps a hash of each grain in memory.
+//! In each pass, `persistence/inspect/search.rs` finds the stored grains, and `system/admin/request/activations.rs` the
+//! active ones. `persistence/inspect/erase.rs` cancels the calls to them, and deletes them. No interceptor runs. The
+//! calling node keeps a hash of each grain in memory.
 //!
 //! If a kind has had no host for a minute, the erasure drops its indexes, for all tenants. They are rebuilt when the
 //! kind is deployed again. A member drops none in its first minute.

@@ -17,7 +17,7 @@ use crate::system::admin::request::{AdminRequest, AdminRequestBody, ask, owner};
 /// Matches the default termination grace period of a Kubernetes pod.
 const DEFAULT_GRACE: Duration = Duration::from_secs(30);
 
-/// The deactivation rate of idle stored grains on one core; see `docs/internals/optimizations.md`.
+/// The deactivation rate of idle stored grains on one core.
 const GRAINS_PER_SECOND: f64 = 25_000.0;
 
 /// How often the topology is polled for a member that is expected to rejoin.
@@ -151,8 +151,8 @@ impl Operator {
     /// Makes a member hand over its grains as in a graceful shutdown, and rejoin without hosting any. Returns its new
     /// id once it has rejoined. It stays drained until [`host`](Self::host) is called or its process restarts.
     ///
-    /// Its process can make calls throughout. As after an [eviction](crate::OnEviction::Rejoin), its
-    /// streams of topics end and its shared values are removed.
+    /// Its process can make calls throughout. As after an [eviction](crate::OnEviction::Rejoin), its streams of topics
+    /// end and its shared values are removed.
     ///
     /// # Errors
     /// See [`OperatorError`]. If the member's process restarts during the drain, this fails as soon as it is back.

@@ -6,9 +6,9 @@
 //! For a member that has crashed or was evicted, the numbers are thus estimates: its movable grains count as
 //! `lost_moved_states`, and its unsaved write-behind states as `lost_unsaved_states`.
 //!
-//! Nobody learns the losses of a client, of the last member, or of a member that is killed while it leaves. Unhandled
-//! errors are not passed on. A state that an exiting member cannot encode is counted twice, because the member that
-//! takes over its grain counts it too.
+//! The losses of a client, of the last member and of a member that is killed while it leaves are not passed on. Neither
+//! are unhandled errors. A state that an exiting member cannot encode is counted twice, because the member that takes
+//! over its grain counts it too.
 
 use std::collections::BTreeMap;
 

@@ -4,9 +4,8 @@
 //! asks each one that the policy selects whether it can go. A grain whose jobs only wait frees them first, in
 //! `grain::struct_grain::job::reclaim`. During a storage outage none is asked, because it could not be loaded again.
 //!
-//! Grains that end together are queued, so that their `on_deactivate` hooks do not all run at once. A queued grain
-//! keeps its memory. So while the process is above 75 % of its memory limit, the grains that the budget deactivates
-//! bypass that queue.
+//! A grain keeps its memory while its deactivation is queued. `core/src/placement/activations/pacing.rs` says when the
+//! budget bypasses that queue.
 //!
 //! The process is measured only on Linux, and not where the clock may be paused: in a simulation, or on a
 //! current-thread runtime with Tokio's feature `test-util`. The estimate then decides alone.

@@ -1,12 +1,4 @@
 //! Runs the [`Cleanup`] of unused topics periodically, on one member.
-//!
-//! A cleanup runs every hour, and removes the topics that then stay unchanged for five minutes. A durable publication
-//! is a change. A shorter `idempotency_retention` shortens both times, the second to no less than a minute. That covers
-//! untyped topics too, and what earlier versions have left.
-//!
-//! If there are unused topics, the search reads up to about 128 rows of each grain that has collections or
-//! subscriptions. The interval grows with the database, so that searches take about 1 % of the time. A restart begins a
-//! new search.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

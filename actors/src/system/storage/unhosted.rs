@@ -1,7 +1,7 @@
 //! Finds the kinds that have stored grains but no host, as after a type was renamed.
 //!
-//! A kind is reported after five minutes without a host. Each member measures that time for itself, so a restart of all
-//! members interrupts the report. It ends as soon as the kind has a host, or at the first check after its erasure.
+//! [`UnhostedKinds`] decides when one is reported. The report ends as soon as the kind has a host, or at the first
+//! check after its erasure.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -12,7 +12,7 @@
 //! | a grain is silent for 30 s, or its connection breaks | those in flight, unless they still run | the log |
 //! | a grain cannot be reached or activated | those sent to it meanwhile | the log |
 //! | a grain is a full buffer behind | the excess, for that grain | the log |
-//! | the list of grains is unreadable for a minute | that minute's, for those grains | the log |
+//! | the list of grains is unreadable for a minute | those of that minute, for all grains | the log |
 //! | the topic's member fails | all undelivered ones | a gap in streams; none for grains |
 //! | the last member leaves before a grain has caught up | all undelivered ones | the log |
 //! | the outbox is full, or times out | that message of a turn, for all | a gap in streams |
@@ -20,8 +20,8 @@
 //! A stream counts a gap of unknown size as one message, also in `missed_topic_messages`.
 //!
 //! A topic is deactivated after 30 s without a message or a stream. If it is activated during an outage, it cannot read
-//! its list of grains, so their messages wait for up to a minute. Streams do not wait. A grain in turn has to read its
-//! own subscription once in each activation.
+//! its list of grains, so their messages wait for up to a minute. Streams do not wait. Each subscribed grain also has
+//! to read its own subscription, once in each activation.
 
 mod actor;
 pub(super) mod compat;

@@ -15,9 +15,10 @@
 //! The caller waits as long for the activations before an attempt as a grain does for a part to begin, and 250 ms for
 //! the copy of a refusal. A waiting grain notices within 20 ms that its caller has gone.
 //!
-//! A slow grain thus delays the changes and reads of those before it once for each attempt, and a slow part for as long
-//! as it runs. If a later grain awaits a change of an earlier one, the limit ends the cycle, but that change may reach
-//! its deadline first. Since the names decide who waits for whom, they can tip a race against a deadline.
+//! A grain that is slow to begin its part thus delays the changes and reads of the earlier grains once in each attempt.
+//! A slow part delays them for as long as it runs. If a later grain awaits a change of an earlier one, the limit ends
+//! the cycle, but that change may reach its deadline first. The order of the grains follows from their names, so the
+//! same program may meet a deadline with some names and miss it with others.
 
 use core::time::Duration;
 

@@ -1,9 +1,6 @@
 //! The idempotency key of an [atomic call](crate::transaction::atomic).
 //!
-//! The key belongs to the grain and the method of the caller's first argument. The other grains store their copies of
-//! the results under a derived key, which collides with no other call.
-//!
-//! A refusal is stored in the grain that is visited first, and then copied to the owner of the key. That copy is
+//! Rules 10 to 13 of that module say where its answers are stored. The copy of a refusal for the owner of the key is
 //! skipped in a job, and if the owner is busy or down. The key may then still be accepted with other parts.
 //!
 //! After one grain is deleted, a duplicate finds the results in another. Its part may run again on the new grain, but

@@ -1,7 +1,8 @@
 //! Finds all rows of a grain, so that one commit can remove them.
 //!
-//! The cost does not depend on other grains, except while orphans of version 0.1.1 may be left. Reminders are
-//! no rows: the driver removes them just before the commit, so a deletion that fails may already have taken them.
+//! The cost does not depend on other grains, except while orphans of version 0.1.1 may be left. Reminders are stored
+//! apart from the rows. The driver removes them just before the commit, so a deletion that fails may already have taken
+//! them.
 //!
 //! # What stays
 //! - The grain's durable calls to others name it as their sender until they are handled or discarded.

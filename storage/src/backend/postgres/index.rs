@@ -1,6 +1,9 @@
 //! The secondary indexes of `gristmill_rows`, and the function that reads them.
 //!
 //! Their predicates use `substr`, so that the planner cannot use the primary key instead.
+//!
+//! One index reads the column `value`. So overwriting a row of a collection, unlike a state, is not a heap-only (HOT)
+//! update, and leaves an index entry for vacuum.
 
 use std::ops::Range;
 

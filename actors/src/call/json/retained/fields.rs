@@ -1,7 +1,7 @@
 //! The unknown top-level fields of a state. They follow its own fields.
 //!
-//! A plain struct always keeps them. An enum, or a struct with a flattened field, keeps them while its keys and its
-//! possible tags stay the same. Any string may be a tag, so a changed enum or date drops them too.
+//! The state's [`Layout`] decides how long they are kept. A field counts as a possible tag if it is a string that
+//! cannot hold arbitrary text. So in an enum or beside a flattened field, a changed date drops them too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,8 +2,6 @@
 //!
 //! A *part* is a top-level field or, if that is a list or a map, one of its elements or entries. It is written back as
 //! it was stored until it changes. After that, nothing tells whether it was edited or replaced by an unrelated value.
-//!
-//! An element that changes its position is recognized only if the change just inserts elements, or just removes some.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Warns when data that another version of the program has written is lost. A warning quotes no data.
 //!
-//! Each warning appears at most once a minute for each kind and path. That for a row appears when a change reads it. A
-//! variant that is read as `serde(other)` gets none if its name has a digit, a space or more than 32 characters.
+//! Each warning appears at most once a minute for each kind and path. A row causes one when a change reads it. A
+//! variant that is read as `serde(other)` causes none if its name has a digit, a space or more than 32 characters.
 
 use std::fmt::Display;
 

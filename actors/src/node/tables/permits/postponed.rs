@@ -1,7 +1,7 @@
 //! The positions of jobs whose grains were deactivated while they waited for their permits.
 //!
-//! They are only in memory. A job without one is resumed by its stored wake-up, and joins the end of the queue. That is
-//! due after the job's expected wait, or after an hour at most.
+//! They are only in memory. A job without one is resumed by its stored wake-up, and joins the end of the queue. The
+//! wake-up is due after the job's expected wait, or after an hour at most.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;

@@ -1,7 +1,7 @@
 //! Publishes what the sweepers and the counts of calls have found.
 //!
 //! Dead letters, waiting calls, and scheduled or failing calls are counted in separate, rate-limited passes, normally
-//! every 10 s. A pass over many rows takes longer, and then only the counts of its own sort lag.
+//! every 10 s. A pass over many rows takes longer, but does not delay the counts of the other passes.
 
 use std::time::Duration;
 

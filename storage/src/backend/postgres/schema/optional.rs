@@ -1,8 +1,5 @@
 //! The functions and indexes that only make the backend faster. A database that an earlier version created lacks them,
 //! and its members may not be allowed to create them.
-//!
-//! Overwriting a row of a collection, unlike a state, is not a heap-only (HOT) update, and leaves an index entry for
-//! vacuum.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

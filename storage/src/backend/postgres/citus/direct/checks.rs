@@ -1,9 +1,9 @@
 //! The checks that a worker must pass before this member sends it statements.
 //!
-//! The member warns of a worker, and uses the coordinator instead, if:
+//! The member warns about a worker, and uses the coordinator instead, if:
 //!
 //! - it cannot connect to the worker, or the worker cannot connect to another one that is running;
-//! - the worker's address leads it to another server or database than it leads the coordinator;
+//! - it and the coordinator reach different servers or databases at the worker's address;
 //! - the worker's metadata is not in sync, or its `search_path` finds other tables;
 //! - `citus.recover_2pc_interval` is -1 there. An interval above 10 s is only a warning.
 
