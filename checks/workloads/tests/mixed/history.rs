@@ -238,7 +238,7 @@ impl History {
     }
 
     /// Returns whether an exception of the documentation applies, and counts it. Call it only where a rule is
-    /// otherwise violated.
+    /// otherwise violated. The quotation only labels the count, and may be from the book of an earlier release.
     pub(crate) fn permits(&self, quotation: &str, applies: bool) -> bool {
         if applies {
             self.count(format!("exception: {quotation}"));
