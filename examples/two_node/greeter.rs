@@ -1,4 +1,6 @@
 //! The grain and its protobuf messages.
+//!
+//! This form is the closest to protoactor-go. Most programs write a struct grain instead, as the README does.
 
 use gristmill::{Call, Grain, GrainContext, GrainError, Reply};
 
