@@ -332,7 +332,7 @@ impl<T> Admission<T> {
 
     #[cold]
     fn record_slow_success(&mut self, now: Micros, grant: Grant) {
-        let may_refute = self.may_refute_suspicion(grant.queue);
+        let may_refute = self.may_refute_suspicion(now, grant.queue);
         let mut shed = VecDeque::new();
         self.update(now, grant.queue, |queue, window| {
             queue.record_slow_success(now, grant, may_refute, window, &mut shed)
@@ -345,9 +345,9 @@ impl<T> Admission<T> {
 
     /// Calls with a short timeout must not end a suspicion that other calls need. But a suspicion that serves no call
     /// has to end. A hot grain commits the whole window in one batch, so its latency would confirm any estimate.
-    fn may_refute_suspicion(&self, id: QueueId) -> bool {
+    fn may_refute_suspicion(&self, now: Micros, id: QueueId) -> bool {
         let waits_anyway = self.queues.get(&id).is_some_and(|queue| queue.waits_at_any_capacity(&self.window));
-        !waits_anyway || !self.queues.values().any(|queue| queue.relies_on_baseline(&self.window))
+        !waits_anyway || !self.queues.values().any(|queue| queue.relies_on_baseline(now, &self.window))
     }
 
     fn next_queue(&mut self, now: Micros) -> Option<QueueId> {

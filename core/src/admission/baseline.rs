@@ -40,8 +40,9 @@ pub(super) struct Baseline {
     mean: MeanLatency,
     /// The baseline that these two suggest.
     pub(super) suspected: Micros,
-    /// An estimate that was dropped because no call could use it, and that no commit has disproved since.
-    pub(super) unusable: Micros,
+    /// The estimate when a suspicion ended, or the lowest latency since then. It opens no window, but may still be
+    /// right. So calls that it would make late are not reported as an overload.
+    pub(super) dropped: Micros,
     /// A new suspicion needs a round trip to open the window. That postpones a round that began before this time.
     pub(super) opens_until: Micros,
     /// About the highest latency among the last commits.
@@ -99,7 +100,8 @@ impl Baseline {
     }
 
     /// Notes that calls exceed the capacity. That is assumed to last through the next drain.
-    pub(super) const fn note_excess(&mut self) {
+    pub(super) fn note_excess(&mut self) {
+        self.dropped = self.dropped.max(self.highest());
         self.calls_exceed_until = self.now + PERIOD * 5 / 4;
         self.latency.lowest = 0;
         self.mean.note_excess();
@@ -128,7 +130,7 @@ impl Baseline {
     /// `rows` are those of calls. Background work has no demand, because it takes what is left.
     #[inline]
     pub(super) fn record(&mut self, now: Micros, latency: Micros, rows: u16) {
-        self.unusable = self.unusable.min(latency);
+        self.dropped = self.dropped.min(latency);
         if self.has_overtaken(now - latency) {
             return;
         }

@@ -78,8 +78,11 @@ impl Permits {
 
     /// A queue gets the permits that its own throughput justifies. For commits it gets between half and twice as many,
     /// depending on the room in the member's window. For background work, the lower bound follows its own target.
+    ///
+    /// A call that blocks a mailbox needs no room for its first permits. Otherwise the flood of another method would
+    /// wait behind it, where nothing measures or sheds that flood.
     #[inline]
-    pub(super) fn has_room(&self, now: Micros, is_read: bool, window: &Window) -> bool {
+    pub(super) fn has_room(&self, now: Micros, is_read: bool, blocks_mailbox: bool, window: &Window) -> bool {
         if let Some(has_room) = self.drain_has_room(now, window) {
             return has_room;
         }
@@ -90,6 +93,9 @@ impl Permits {
             // Queries are not batched. The slower they are, the longer each further one waits for a connection.
             let floor = if self.class == Class::Call { FLOOR.max(window.connections) } else { FLOOR };
             return self.in_flight < floor || in_flight < own + FLOOR as f32 * TARGET_MICROS as f32 / period as f32;
+        }
+        if blocks_mailbox && self.class == Class::Call && self.in_flight < FLOOR {
+            return true;
         }
         let part =
             if self.class == Class::Background { window.background_target() as f32 / period as f32 } else { 1.0 };

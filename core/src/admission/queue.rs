@@ -60,9 +60,9 @@ pub(super) struct Queue<T> {
     /// Whether the latest request was for a read.
     is_read: bool,
     waiters: Waiters<T>,
-    /// More messages were in the mailbox of the latest request that was delayed. So the queue of a hot grain is not
-    /// idle between two of its calls.
-    expects_more: bool,
+    /// Its latest request was delayed, with more messages behind it in its mailbox. The queue of a hot grain has at most
+    /// one waiter, so only this shows that it is not idle.
+    blocks_mailbox: bool,
     /// The time of the latest input.
     advanced: Micros,
     /// When it last got a permit, or began to wait.
@@ -109,7 +109,7 @@ impl<T> Queue<T> {
             permits: Permits::new(work.class, timeout_of(work.deadline), first_grant),
             is_read: work.is_read,
             waiters: Waiters::new(),
-            expects_more: false,
+            blocks_mailbox: false,
             advanced: 0,
             served: 0,
             last_delay: None,
@@ -150,22 +150,24 @@ impl<T> Queue<T> {
         self.overload.is_some_and(|overload| now < overload.until)
     }
 
-    /// Whether more capacity would shorten its waits. It would not if most of the latency is the baseline.
+    /// Whether more capacity would shorten its waits. It would not if most of the latency is the baseline, or if that is
+    /// too long for its timeout.
     pub(super) fn lacks_capacity(&self, now: Micros, window: &Window) -> bool {
-        let is_queueing = self.is_read || window.baseline.is_mostly_queueing() && !self.waits_at_any_capacity(window);
-        self.is_saturated(now) && self.round.was_limited(now) && is_queueing
+        let is_queueing = self.is_read || window.baseline.is_mostly_queueing();
+        self.is_saturated(now) && self.round.was_limited(now) && is_queueing && !self.waits_at_any_capacity(window)
     }
 
-    /// Whether an estimate of the baseline exceeds the latency that its timeout allows. Its waits then show no lack of
-    /// capacity. A measured baseline raises the allowed latency.
+    /// Whether an estimate of the baseline exceeds the latency that its timeout allows, even one that was dropped.
+    /// Its waits then show no lack of capacity. A measured baseline raises the allowed latency.
     pub(super) fn waits_at_any_capacity(&self, window: &Window) -> bool {
-        let baseline = window.baseline.highest().max(window.baseline.unusable);
+        let baseline = window.baseline.highest().max(window.baseline.dropped);
         !self.is_read && baseline > window.allowed_latency(Class::Call, self.permits.timeout)
     }
 
-    /// Whether it has commits of calls in flight that can succeed if the estimates of the baseline are right.
-    pub(super) fn relies_on_baseline(&self, window: &Window) -> bool {
-        self.class == Class::Call && self.permits.rows_in_flight > 0 && !self.waits_at_any_capacity(window)
+    /// Whether it has recent calls that commit, and that can succeed if the estimates of the baseline are right.
+    pub(super) fn relies_on_baseline(&self, now: Micros, window: &Window) -> bool {
+        let commits = self.class == Class::Call && self.permits.has_committed && self.is_in_use(now);
+        commits && !self.waits_at_any_capacity(window)
     }
 
     /// Loads do, whereas queries have connections of their own.
@@ -187,7 +189,7 @@ impl<T> Queue<T> {
             return None;
         }
         self.round.admitted += 1;
-        self.expects_more = false;
+        self.blocks_mailbox = false;
         Some(self.add(now, work.deadline, work.is_read, window))
     }
 
@@ -222,8 +224,8 @@ impl<T> Queue<T> {
             self.served = now;
         }
         self.last_delay = Some(now);
-        self.expects_more = waiter.behind > 0;
-        self.round.behind = self.round.behind.max(waiter.behind);
+        self.blocks_mailbox = waiter.behind > 0;
+        self.round.record_waiter(&waiter);
         self.waiters.insert(number, waiter);
     }
 
@@ -258,7 +260,7 @@ impl<T> Queue<T> {
         let sheds = has_no_place && !work.is_admitted || overload.is_too_late(now, deadline);
         if sheds {
             self.round.shed += 1;
-            self.expects_more = behind > 0;
+            self.blocks_mailbox = behind > 0;
             self.last_delay = Some(now);
         }
         sheds
@@ -271,7 +273,7 @@ impl<T> Queue<T> {
         if outcome == WorkOutcome::Other {
             return false;
         }
-        if self.permits.in_flight == 0 && self.waiting() == 0 && !self.expects_more {
+        if self.permits.in_flight == 0 && self.waiting() == 0 && !self.blocks_mailbox {
             self.overload = None;
         }
         let is_slow = self.permits.is_slow(now, grant, self.overload.is_some(), window);
@@ -404,9 +406,6 @@ impl<T> Queue<T> {
             let is_burst = self.round.has_caught_up(self.waiting());
             let waits_for_backend = self.delays_commits() && window.baseline.may_have_queued(now - latency);
             if self.class != Class::Background && waits_for_backend && !is_burst && may_refute {
-                if self.waits_at_any_capacity(window) {
-                    window.baseline.unusable = window.baseline.unusable.max(window.baseline.highest());
-                }
                 window.baseline.note_excess();
             }
             // The first round of reads may have ended while their permits were still growing.
@@ -455,17 +454,18 @@ impl<T> Queue<T> {
         oldest.and_then(|waiter| waiter.deadline).is_some_and(|it| it.is_too_close(now, self.permits.last_read))
     }
 
+    /// The backlog in a mailbox also arrives all at once, when the call before it has got a permit. That is no burst.
     fn allows_burst(&self, now: Micros, deadline: Option<Deadline>, window: &Window) -> bool {
         let has_just_begun = self.permits.oldest_since().is_some_and(|since| now - since < BURST_LENGTH);
-        let is_urgent = self.class != Class::Background && deadline.is_some_and(|it| window.grows_too_slowly_for(it));
-        // The backlog in the mailbox of a hot grain arrives all at once too, when its first call has got a permit.
-        let has_backlog = self.is_saturated(now) || self.last_delay.is_some_and(|last| now - last < BURST_LENGTH);
-        is_urgent && has_just_begun && !has_backlog && self.permits.in_flight < MAX_BURST
+        let is_new = |deadline: &Deadline| now <= deadline.begin.midpoint(deadline.end);
+        let is_urgent = self.class != Class::Background
+            && deadline.filter(is_new).is_some_and(|it| window.grows_too_slowly_for(it));
+        is_urgent && has_just_begun && self.permits.in_flight < MAX_BURST && !self.is_saturated(now)
     }
 
     #[inline]
     fn has_room(&self, now: Micros, window: &Window) -> bool {
-        self.permits.has_room(now, self.is_read, window)
+        self.permits.has_room(now, self.is_read, self.blocks_mailbox, window)
     }
 
     #[inline]

@@ -35,7 +35,9 @@ pub(super) struct Round {
     pub(super) admitted: u64,
     pub(super) shed: u64,
     /// The most messages that have waited in a mailbox behind one of its waiters.
-    pub(super) behind: usize,
+    behind: usize,
+    /// The deadline of its latest waiter, and the messages behind that one, if there were any.
+    mailbox: Option<(Deadline, usize)>,
     /// The previous round would have counted, but it included a stall, or a suspicion was opening the window.
     pub(super) is_postponed: bool,
 }
@@ -65,6 +67,11 @@ impl Round {
         self.began.is_some()
     }
 
+    pub(super) fn record_waiter<T>(&mut self, waiter: &Waiter<T>) {
+        self.behind = self.behind.max(waiter.behind);
+        self.mailbox = waiter.deadline.filter(|_| waiter.behind > 0).map(|deadline| (deadline, waiter.behind));
+    }
+
     /// Whether the backend has limited the queue so far.
     pub(super) fn was_limited(&self, now: Micros) -> bool {
         let has_excess = self.has_shed() || self.behind as u64 > self.admitted;
@@ -85,6 +92,12 @@ impl Round {
     /// The shortest timeout that a call will miss, or would at the end of the next round if the queue keeps growing.
     pub(super) fn missed_timeout<T>(&self, now: Micros, latency: Micros, waiters: &Waiters<T>) -> Option<Micros> {
         let time_for = |calls: usize| calls as Micros * self.length(now) / self.served() + latency;
+        if waiters.len() == 0 {
+            // The first message in the mailbox of a hot grain may belong to another method at the moment.
+            let (deadline, behind) = self.mailbox?;
+            let has_waited = now.saturating_sub(deadline.begin) >= deadline.timeout() / MIN_WAIT_DIVISOR;
+            return (has_waited && time_for(behind) > deadline.timeout()).then_some(deadline.timeout());
+        }
         let calls = || waiters.iter().filter(|waiter| waiter.deadline.is_some());
         let deadlines = || waiters.iter().filter_map(|waiter| waiter.deadline);
         let growth = waiters.len().saturating_sub(self.waiters_at_start).min(calls().count());

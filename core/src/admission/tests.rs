@@ -442,7 +442,7 @@ fn backlog_does_not_match_a_burst_of_calls() {
     assert_eq!(member.backend.iter().filter(|(method, _)| *method == "remind").count(), window::FLOOR as usize);
 }
 
-/// After 2 s, commits take 1.2 s. Most calls have a timeout of 1 s.
+/// After 2 s, commits take 1.2 s. Most calls have a timeout of 1 s, and the others come only every 5 s.
 #[test]
 fn calls_that_cannot_wait_for_slow_commits_are_no_overload() {
     let mut controller = Controller::default();
@@ -453,7 +453,7 @@ fn calls_that_cannot_wait_for_slow_commits_are_no_overload() {
         }
         let urgent = Work { deadline: Some(Deadline::new(at(now), at(now + 1_000))), ..call("urgent", now) };
         let mut granted = Vec::new();
-        for work in [urgent; 20].into_iter().chain([call("add", now)]) {
+        for work in [urgent; 20].into_iter().chain((now % 5_000 == 0).then(|| call("add", now))) {
             if let Decision::Granted(grant) = controller.request(at(now), &work, 0, work.method) {
                 granted.push(grant);
             }
@@ -488,9 +488,8 @@ fn shedding_for_slow_commits_is_not_reported_as_overload() {
 #[derive(Default)]
 struct HotGrain {
     controller: Admission<()>,
-    timeout: u64,
-    /// The deadlines of the calls, here and below.
-    mailbox: VecDeque<u64>,
+    mailbox: VecDeque<Work<'static>>,
+    /// Here and below, a call is its deadline.
     waiting: Option<(u64, WaiterId)>,
     next_batch: Vec<(u64, Grant)>,
     batch: Vec<(u64, Grant)>,
@@ -498,15 +497,19 @@ struct HotGrain {
 }
 
 impl HotGrain {
+    fn receive(&mut self, now: u64, method: &'static str, timeout: u64, calls: usize) {
+        let work = Work { deadline: Some(Deadline::new(at(now), at(now + timeout))), ..call(method, now) };
+        self.mailbox.extend(repeat_n(work, calls));
+    }
+
     /// Returns the calls that succeed in this millisecond.
-    fn step(&mut self, now: u64, calls: usize) -> usize {
+    fn step(&mut self, now: u64) -> usize {
         let committed = if self.end_of_batch <= now { take(&mut self.batch) } else { Vec::new() };
         for (_, grant) in &committed {
             self.controller.finish(at(now), *grant, ONE_ROW);
             self.poll(now);
         }
         self.poll(now);
-        self.mailbox.extend(repeat_n(now + self.timeout, calls));
         self.request(now);
         if self.batch.is_empty() {
             self.batch = take(&mut self.next_batch);
@@ -527,9 +530,9 @@ impl HotGrain {
             self.controller.cancel(at(now), id);
         }
         while self.waiting.is_none()
-            && let Some(end) = self.mailbox.pop_front()
+            && let Some(work) = self.mailbox.pop_front()
         {
-            let work = Work { deadline: Some(Deadline::new(at(end - self.timeout), at(end))), ..call("add", now) };
+            let end = work.deadline.unwrap().end / 1_000;
             match self.controller.request(at(now), &work, self.mailbox.len(), ()) {
                 Decision::Granted(grant) => self.next_batch.push((end, grant)),
                 Decision::Queued(id) => self.waiting = Some((end, id)),
@@ -544,17 +547,38 @@ impl HotGrain {
 fn flood_of_a_hot_grain_keeps_its_goodput() {
     for timeout in [1_000, 2_000, 5_000] {
         for stall in [0, 1_000, 2_000, 4_000] {
-            let mut grain = HotGrain { timeout, ..HotGrain::default() };
+            let mut grain = HotGrain::default();
             let mut successes = Vec::new();
             for now in 0..30_000 {
                 let calls = if now < 3_000 { usize::from(now % 6 == 0) } else { 2 };
-                successes.push(grain.step(now, calls));
+                grain.receive(now, "add", timeout, calls);
+                successes.push(grain.step(now));
                 grain.end_of_batch += if now == 3_000 { stall } else { 0 };
             }
             let goodput = successes[20_000..].iter().sum::<usize>() / 10;
             assert!(goodput >= 160, "{goodput} of 200 per second, with {timeout} ms and a stall of {stall} ms");
         }
     }
+}
+
+/// The flood mostly waits behind a call of the other method, and not in its own queue.
+#[test]
+fn hot_grain_with_two_methods_keeps_its_goodput() {
+    let mut goodputs = Vec::new();
+    for calls in 1..=3 {
+        for interval in [50, 100, 200] {
+            let mut grain = HotGrain::default();
+            let mut successes = Vec::new();
+            for now in 0..40_000 {
+                grain.receive(now, "add", 5_000, if now < 3_000 { usize::from(now % 7 == 0) } else { calls });
+                grain.receive(now, "import", 30_000, usize::from(now % interval == 0));
+                successes.push(grain.step(now));
+            }
+            goodputs.push(successes[20_000..].iter().sum::<usize>() / 20);
+        }
+    }
+    let mean = goodputs.iter().sum::<usize>() / goodputs.len();
+    assert!(mean >= 180 && goodputs.iter().all(|goodput| *goodput >= 140), "{goodputs:?} of 200 per second");
 }
 
 /// After 10 s, the backend has only three quarters of the capacity that the calls need.
