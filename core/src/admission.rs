@@ -192,7 +192,7 @@ impl<T> Admission<T> {
     pub fn sheds(&mut self, now: Timestamp, work: &Work<'_>, behind: usize) -> bool {
         let now = self.advance(now);
         let sheds = self.update_for(now, work, |queue, window| queue.sheds(now, work, behind, window));
-        if sheds && self.queues.get(&work.queue()).is_some_and(|queue| !queue.waits_at_any_capacity(&self.window)) {
+        if sheds && self.queues.get(&work.queue()).is_some_and(|queue| !queue.has_too_little_time(&self.window)) {
             self.note_overload(now);
         }
         sheds

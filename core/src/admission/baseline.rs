@@ -40,9 +40,6 @@ pub(super) struct Baseline {
     mean: MeanLatency,
     /// The baseline that these two suggest.
     pub(super) suspected: Micros,
-    /// The estimate when a suspicion ended, or the lowest latency since then. It opens no window, but may still be
-    /// right. So calls that it would make late are not reported as an overload.
-    pub(super) dropped: Micros,
     /// A new suspicion needs a round trip to open the window. That postpones a round that began before this time.
     pub(super) opens_until: Micros,
     /// About the highest latency among the last commits.
@@ -89,6 +86,11 @@ impl Baseline {
         self.measured.max(self.latency.lowest).max(self.mean.lowest)
     }
 
+    /// The mean latency of the last commits, including their queueing.
+    pub(super) const fn mean_latency(&self) -> Micros {
+        self.mean.last
+    }
+
     /// Whether a stall has ended after this time. A stall is a pause in successful commits of over twice the target.
     pub(super) fn has_stalled_since(&self, time: Micros) -> bool {
         self.latency.pause_since(time) > 2 * TARGET_MICROS.max(2 * self.measured)
@@ -100,8 +102,7 @@ impl Baseline {
     }
 
     /// Notes that calls exceed the capacity. That is assumed to last through the next drain.
-    pub(super) fn note_excess(&mut self) {
-        self.dropped = self.dropped.max(self.highest());
+    pub(super) const fn note_excess(&mut self) {
         self.calls_exceed_until = self.now + PERIOD * 5 / 4;
         self.latency.lowest = 0;
         self.mean.note_excess();
@@ -130,7 +131,6 @@ impl Baseline {
     /// `rows` are those of calls. Background work has no demand, because it takes what is left.
     #[inline]
     pub(super) fn record(&mut self, now: Micros, latency: Micros, rows: u16) {
-        self.dropped = self.dropped.min(latency);
         if self.has_overtaken(now - latency) {
             return;
         }

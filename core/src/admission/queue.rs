@@ -150,18 +150,23 @@ impl<T> Queue<T> {
         self.overload.is_some_and(|overload| now < overload.until)
     }
 
-    /// Whether more capacity would shorten its waits. It would not if most of the latency is the baseline, or if that is
-    /// too long for its timeout.
+    /// Whether more capacity would shorten its waits. It would not if most of the latency is the baseline.
     pub(super) fn lacks_capacity(&self, now: Micros, window: &Window) -> bool {
         let is_queueing = self.is_read || window.baseline.is_mostly_queueing();
-        self.is_saturated(now) && self.round.was_limited(now) && is_queueing && !self.waits_at_any_capacity(window)
+        self.is_saturated(now) && self.round.was_limited(now) && is_queueing && !self.has_too_little_time(window)
     }
 
-    /// Whether an estimate of the baseline exceeds the latency that its timeout allows, even one that was dropped.
-    /// Its waits then show no lack of capacity. A measured baseline raises the allowed latency.
+    /// Whether an estimate of the baseline exceeds the latency that its timeout allows. A measured baseline raises the
+    /// allowed latency.
     pub(super) fn waits_at_any_capacity(&self, window: &Window) -> bool {
-        let baseline = window.baseline.highest().max(window.baseline.dropped);
-        !self.is_read && baseline > window.allowed_latency(Class::Call, self.permits.timeout)
+        !self.is_read && window.baseline.highest() > window.allowed_latency(Class::Call, self.permits.timeout)
+    }
+
+    /// Whether commits are too slow for its timeout, so that its waits show no lack of capacity. The commits of a flood
+    /// take less than half of its timeout.
+    pub(super) fn has_too_little_time(&self, window: &Window) -> bool {
+        let takes_half = !self.is_read && window.baseline.mean_latency() > Micros::from(self.permits.timeout / 2);
+        takes_half || self.waits_at_any_capacity(window)
     }
 
     /// Whether it has recent calls that commit, and that can succeed if the estimates of the baseline are right.
@@ -465,7 +470,7 @@ impl<T> Queue<T> {
 
     #[inline]
     fn has_room(&self, now: Micros, window: &Window) -> bool {
-        self.permits.has_room(now, self.is_read, self.blocks_mailbox, window)
+        self.permits.has_room(now, self.is_read, self.blocks_mailbox && self.overload.is_none(), window)
     }
 
     #[inline]
