@@ -60,8 +60,8 @@ pub(super) struct Queue<T> {
     /// Whether the latest request was for a read.
     is_read: bool,
     waiters: Waiters<T>,
-    /// Its latest request was delayed, with more messages behind it in its mailbox. The queue of a hot grain has at most
-    /// one waiter, so only this shows that it is not idle.
+    /// Its latest request was delayed, with more messages behind it in its mailbox. The queue of a hot grain has at
+    /// most one waiter, so only this shows that it is not idle.
     blocks_mailbox: bool,
     /// The time of the latest input.
     advanced: Micros,

@@ -542,7 +542,8 @@ impl HotGrain {
     }
 }
 
-/// The flood begins with a stall. The pause before a large batch looks like a slower backend, and the queue is empty between two calls.
+/// The flood begins with a stall. The pause before a large batch looks like a slower backend, and the queue is empty
+/// between two calls.
 #[test]
 fn flood_of_a_hot_grain_keeps_its_goodput() {
     for timeout in [1_000, 2_000, 5_000] {
