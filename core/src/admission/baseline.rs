@@ -7,10 +7,10 @@
 //! al., ACM Queue 14.5, 2016).
 //!
 //! Healthy calls cannot wait for two periods. So a higher baseline is *suspected* at once if the latency
-//! [jumps](Latency), or if the [throughput falls](MeanLatency). That opens the window. A stall, a large batch or a loss
-//! of capacity can look the same. The suspicion therefore ends if calls exceed the capacity anyway. It also ends if the
-//! load has risen, because this member could then take the whole backend from the others. If nothing waits, a high
-//! estimate is tested by a short drain, which healthy calls can afford.
+//! [jumps](Latency), or [rises without more throughput](MeanLatency). That opens the window. A stall, a large batch or
+//! a loss of capacity can look the same. The suspicion therefore ends if calls exceed the capacity anyway. It also ends
+//! if the load has risen, because this member could then take the whole backend from the others. If nothing waits, a
+//! high estimate is tested by a short drain, which healthy calls can afford.
 //!
 //! Background work follows no suspicion. Its own large batches would cause the next jump, and raise its target again.
 
@@ -188,10 +188,11 @@ impl Baseline {
         self.begin_drain_for((3 * self.recent).min(PERIOD * 3 / 4), permits);
     }
 
-    /// Whether it raises the target of calls, and commits wait in a queue as well.
+    /// Whether it raises the target of calls, although commits wait in a queue, or no measurement supports it. An
+    /// estimate that is far above the measured one may consist of the queue of other members.
     pub(super) fn is_doubtful(&self) -> bool {
         let baseline = self.highest();
-        baseline > TARGET_MICROS / 2 && self.mean.last >= baseline * 3 / 2
+        baseline > TARGET_MICROS / 2 && (self.mean.last >= baseline * 3 / 2 || baseline > 2 * self.measured)
     }
 
     /// Tests a doubtful baseline. If it consists of queueing, a commit after this pause halves it.

@@ -2,8 +2,8 @@
 //! also counts as demand once it has been served.
 //!
 //! Commits that grow slower gradually, or whose latency varies, cause no [jump](super::estimate::Latency). But they
-//! fall behind the demand, whereas a flood exceeds it. A backend that has lost capacity falls behind too, so the result
-//! is only a suspicion.
+//! stay within the demand, whereas a flood exceeds it. A backend that has lost capacity stays within it too, so the
+//! result is only a suspicion.
 
 use core::mem::replace;
 
@@ -24,8 +24,13 @@ const COLLAPSED: f32 = 0.25;
 /// The load has risen if the throughput exceeds the demand by this factor.
 const RISEN: f32 = 1.25;
 
-/// A burst is no rise of the load if it has at most the demand of this many microseconds, plus this many rows.
-const BURST_PERIOD: f32 = 1_000_000.0;
+const SECOND: f32 = 1_000_000.0;
+
+/// A throughput may exceed the demand by this, or by half if that is less. Random arrivals vary that much at a low
+/// rate.
+const MARGIN: f32 = 8.0 / SECOND;
+
+/// A burst is no rise of the load if it has at most the demand of a second, plus this many rows.
 const BURST_ROWS: f32 = 32.0;
 
 /// If no commit is in flight for longer than this, the earlier load has been served.
@@ -35,7 +40,7 @@ const MIN_IDLE: Micros = 250_000;
 const SHORT_AVERAGE: f32 = 700_000.0;
 const LONG_AVERAGE: f32 = 5_000_000.0;
 
-/// The lowest mean latency of commits since they were last behind the demand.
+/// The lowest mean latency of commits since they were last within the demand.
 #[derive(Debug, Default)]
 pub(super) struct MeanLatency {
     pub(super) lowest: Micros,
@@ -87,7 +92,7 @@ impl MeanLatency {
     /// Whether the slow commits have written far more than the demand. Working off a backlog does not count, and
     /// nor does a burst that has been served.
     pub(super) fn has_load_risen(&self) -> bool {
-        let expected = self.higher_demand * (RISEN * self.slow_time + BURST_PERIOD) + BURST_ROWS;
+        let expected = self.higher_demand * (RISEN * self.slow_time + SECOND) + BURST_ROWS;
         self.written > expected && !self.interval.has_idled
     }
 
@@ -107,8 +112,8 @@ impl MeanLatency {
         self.slow_time += (now - interval.began) as f32;
         let throughput = self.written / self.slow_time;
         let has_collapsed = throughput * self.weight < COLLAPSED * self.lower_demand;
-        let has_fallen = throughput < self.higher_demand && !has_collapsed;
-        self.lowest = if has_fallen { self.last } else { self.lowest.min(self.last) };
+        let is_within_demand = throughput < self.higher_demand + MARGIN.min(self.higher_demand / 2.0) && !has_collapsed;
+        self.lowest = if is_within_demand { self.last } else { self.lowest.min(self.last) };
         // The first commits of a flood are still fast. But their latency rises, and their throughput is no demand.
         let is_rising = previous > 0 && self.last > previous * 5 / 4 + MIN_RISE;
         // A baseline that includes the queue of a flood must not make that flood the demand either.

@@ -117,3 +117,9 @@ fn slow_commits_beside_locked_rows_cause_no_shedding() {
 fn stall_in_a_flood_sheds_no_other_method() {
     run_seeds(880_217..880_218);
 }
+
+#[test]
+#[ignore = "long"]
+fn gradually_slower_commits_at_a_low_rate_are_no_overload() {
+    run_seeds(932_947..932_948);
+}
