@@ -188,11 +188,10 @@ impl Baseline {
         self.begin_drain_for((3 * self.recent).min(PERIOD * 3 / 4), permits);
     }
 
-    /// Whether it raises the target of calls, although commits wait in a queue, or no measurement supports it. An
-    /// estimate that is far above the measured one may consist of the queue of other members.
+    /// Whether it raises the target of calls, and commits wait in a queue as well.
     pub(super) fn is_doubtful(&self) -> bool {
         let baseline = self.highest();
-        baseline > TARGET_MICROS / 2 && (self.mean.last >= baseline * 3 / 2 || baseline > 2 * self.measured)
+        baseline > TARGET_MICROS / 2 && self.mean.last >= baseline * 3 / 2
     }
 
     /// Tests a doubtful baseline. If it consists of queueing, a commit after this pause halves it.
