@@ -78,7 +78,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "NoFall",
         rule: "no_harm",
         file: "core/src/admission/demand.rs",
-        text: "if has_fallen",
+        text: "if is_within_demand",
         replacement: "$0 && !$ON",
     },
     // The baseline includes the queue of a flood.
