@@ -26,8 +26,8 @@ const RISEN: f32 = 1.25;
 
 const SECOND: f32 = 1_000_000.0;
 
-/// A throughput may exceed the demand by this, or by half if that is less. Random arrivals vary that much at a low
-/// rate.
+/// A throughput is within the demand if it exceeds that by less than eight rows per second, and by less than half.
+/// Random arrivals vary that much at a low rate. A larger margin lets more floods open the window.
 const MARGIN: f32 = 8.0 / SECOND;
 
 /// A burst is no rise of the load if it has at most the demand of a second, plus this many rows.

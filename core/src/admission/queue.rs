@@ -61,7 +61,8 @@ pub(super) struct Queue<T> {
     is_read: bool,
     waiters: Waiters<T>,
     /// Its latest request was delayed, with more messages behind it in its mailbox. The queue of a hot grain has at
-    /// most one waiter, so only this shows that it is not idle.
+    /// most one waiter, so only this shows that it is not idle. Unless it is overloaded, it also gets its first permits
+    /// without room in the window. The next request that needs no wait clears it.
     blocks_mailbox: bool,
     /// The time of the latest input.
     advanced: Micros,
