@@ -15,7 +15,7 @@ use self::simulate::atomic::run;
 #[test]
 #[ignore = "long"]
 fn atomic_workload_passes_many_seeds() {
-    let only_rule = env::var("GRISTMILL_RULE").ok();
+    let only_rule = env::var("GRISTMILL_RULE").ok().filter(|name| !name.is_empty());
     let mut failures = Vec::new();
     for seed in seeds_or(200) {
         for Violation { rule, message } in run(seed).violations {

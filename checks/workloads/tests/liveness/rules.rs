@@ -34,7 +34,10 @@ pub(crate) struct Observed<'a> {
 
 /// `GRISTMILL_RULE` selects a single rule.
 pub(crate) fn first_violation(observed: &Observed<'_>) -> Option<(&'static str, String)> {
-    let only = std::env::var("GRISTMILL_RULE").ok();
+    let only = std::env::var("GRISTMILL_RULE").ok().filter(|name| !name.is_empty());
+    if let Some(only) = &only {
+        assert!(RULES.iter().any(|(name, _)| name == only), "GRISTMILL_RULE: no rule is named {only}");
+    }
     let mut rules = RULES.iter().filter(|(name, _)| only.as_ref().is_none_or(|only| only == name));
     rules.find_map(|(name, rule)| Some((*name, rule(observed).err()?)))
 }
