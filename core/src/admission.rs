@@ -20,8 +20,9 @@
 //!    neither blocks other methods nor uses their window.
 //! 5. **Work that is stuck does not count**, once later work has overtaken it. A queue that gets no permit admits a
 //!    probe at least once a second. So a locked row or a dead shard delays only its own grains.
-//! 6. **A call waits for as long as it can meet its deadline**, so bursts and failovers fail no call. Once a call
-//!    cannot, its queue is overloaded: it serves new calls first, keeps few of them, and sheds the others at once.
+//! 6. **A call waits for as long as it can meet its deadline**, so bursts and failovers fail no call. It does not begin
+//!    if it is too late. If that lasts, its queue is overloaded: it serves new calls first, keeps few of them, and
+//!    sheds the others at once.
 //!
 //! A method that awaits anything [suspends](Admission::suspend) its permit. An atomic call keeps its permit while it
 //! waits for its next grain. Probes guarantee progress even then.
@@ -161,6 +162,7 @@ impl<T> Admission<T> {
     pub fn tick(&mut self, now: Timestamp, wall_clock: Duration) {
         let now = self.advance(now);
         self.window.baseline.align(wall_clock);
+        self.window.baseline.set_waiting_rows(self.queues.values().map(Queue::waiting_rows).sum());
         let limited: Vec<_> = self.queues.iter().filter(|(_, queue)| queue.is_limited).map(|(id, _)| *id).collect();
         for id in limited {
             self.update(now, id, |queue, window| queue.permits.release_stuck_rows(window));

@@ -91,9 +91,23 @@ impl Baseline {
         self.mean.last
     }
 
+    /// The rows of the calls that wait for a permit, as of the last tick.
+    pub(super) const fn waiting_rows(&self) -> f32 {
+        self.mean.waiting_rows
+    }
+
+    pub(super) const fn set_waiting_rows(&mut self, rows: f32) {
+        self.mean.waiting_rows = rows;
+    }
+
+    /// The longest recent pause in successful commits, if it has ended after this time.
+    pub(super) const fn pause_since(&self, time: Micros) -> Micros {
+        self.latency.pause_since(time)
+    }
+
     /// Whether a stall has ended after this time. A stall is a pause in successful commits of over twice the target.
     pub(super) fn has_stalled_since(&self, time: Micros) -> bool {
-        self.latency.pause_since(time) > 2 * TARGET_MICROS.max(2 * self.measured)
+        self.pause_since(time) > 2 * TARGET_MICROS.max(2 * self.measured)
     }
 
     #[inline]

@@ -4,6 +4,9 @@
 //! Commits that grow slower gradually, or whose latency varies, cause no [jump](super::estimate::Latency). But they
 //! stay within the demand, whereas a flood exceeds it. A backend that has lost capacity stays within it too, so the
 //! result is only a suspicion.
+//!
+//! A member's throughput in a flood is only its share of the backend, which can be less than its demand. So the calls
+//! that wait for a permit count as load too.
 
 use core::mem::replace;
 
@@ -13,7 +16,7 @@ use super::work::{Micros, TARGET_MICROS};
 const MIN_COMMITS: u64 = 8;
 
 /// A call counts with at most this many rows, so that one caller with large batches does not look like a flood.
-const MAX_ROWS: u16 = 4;
+pub(super) const MAX_ROWS: u16 = 4;
 
 /// The mean latency rises if it exceeds that of the previous interval by a quarter, and by this.
 const MIN_RISE: Micros = 10_000;
@@ -57,6 +60,9 @@ pub(super) struct MeanLatency {
     /// The time since the demand was last updated, and the rows that were written in that time.
     slow_time: f32,
     written: f32,
+    /// The rows of the calls that wait for a permit, and of those that waited when the demand was last updated.
+    pub(super) waiting_rows: f32,
+    earlier_waiting_rows: f32,
 }
 
 /// A sample of commits. It begins and ends with one, so that it has whole batches.
@@ -89,11 +95,12 @@ impl MeanLatency {
         self.interval = Interval { began: now, ..Interval::default() };
     }
 
-    /// Whether the slow commits have written far more than the demand. Working off a backlog does not count, and
-    /// nor does a burst that has been served.
+    /// Whether far more than the demand has arrived since commits became slow. A burst that has been served does not
+    /// count.
     pub(super) fn has_load_risen(&self) -> bool {
         let expected = self.higher_demand * (RISEN * self.slow_time + SECOND) + BURST_ROWS;
-        self.written > expected && !self.interval.has_idled
+        let arrived = self.written + (self.waiting_rows - self.earlier_waiting_rows).max(0.0);
+        arrived > expected && !self.interval.has_idled
     }
 
     /// Forgets the demand, so that the throughput of a flood cannot open the window.
@@ -118,7 +125,8 @@ impl MeanLatency {
         let is_rising = previous > 0 && self.last > previous * 5 / 4 + MIN_RISE;
         // A baseline that includes the queue of a flood must not make that flood the demand either.
         let is_low = self.last < TARGET_MICROS.min(TARGET_MICROS / 2 + 2 * baseline);
-        if is_low && !is_rising || interval.has_idled {
+        let is_flooded = self.waiting_rows > 0.0 && self.has_load_risen();
+        if is_low && !is_rising && !is_flooded || interval.has_idled {
             let average =
                 |old: f32, period: f32| throughput + (old - throughput) * libm::expf(-self.slow_time / period);
             self.higher_demand =
@@ -127,6 +135,7 @@ impl MeanLatency {
             self.weight = 1.0 + (self.weight - 1.0) * libm::expf(-self.slow_time / LONG_AVERAGE);
             self.slow_time = 0.0;
             self.written = 0.0;
+            self.earlier_waiting_rows = self.waiting_rows;
         } else if self.has_load_risen() {
             self.lowest = 0;
         }

@@ -38,13 +38,13 @@ pub(super) struct Permits {
     /// The rows that their work is expected to write.
     pub(super) rows_in_flight: u32,
     /// The mean size of a commit.
-    mean_rows: f32,
+    pub(super) mean_rows: f32,
     pub(super) has_committed: bool,
     throughput: Throughput,
     /// The latency of its reads, which depends on the query. That of commits is the member's.
     reads: Latency,
-    /// The latency of the last of them.
-    pub(super) last_read: Micros,
+    /// The latency of its last success.
+    pub(super) last_latency: Micros,
     /// It takes part in the latest drain.
     drains: bool,
 }
@@ -71,7 +71,7 @@ impl Permits {
             has_committed: false,
             throughput: Throughput::default(),
             reads: Latency::default(),
-            last_read: 0,
+            last_latency: 0,
             drains: false,
         }
     }
@@ -198,11 +198,12 @@ impl Permits {
             WorkOutcome::Succeeded { .. } if grant.is_read => {
                 // No drain corrects this baseline, so it must not jump during a flood.
                 self.reads.record(now, latency, grant.is_prompt);
-                self.last_read = latency;
+                self.last_latency = latency;
             }
             WorkOutcome::Succeeded { rows } => {
                 let samples = if replace(&mut self.has_committed, true) { ROW_SAMPLES } else { 1.0 };
                 self.mean_rows += (f32::from(rows.max(1)) - self.mean_rows) / samples;
+                self.last_latency = latency;
                 window.record_commit(now, self.class, latency, rows);
             }
             WorkOutcome::Other if !self.has_committed => self.mean_rows = 1.0,

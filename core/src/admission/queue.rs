@@ -14,6 +14,7 @@ use alloc::string::String;
 use core::mem::replace;
 use core::time::Duration;
 
+use super::demand::MAX_ROWS;
 use super::permits::Permits;
 use super::round::{Overload, Round};
 use super::waiters::{Next, Waiter, Waiters};
@@ -147,6 +148,12 @@ impl<T> Queue<T> {
         }
     }
 
+    /// The rows that its waiting calls will add to the demand.
+    pub(super) fn waiting_rows(&self) -> f32 {
+        let commits = self.class == Class::Call && self.permits.has_committed && !self.is_read;
+        if commits { self.waiting() as f32 * self.permits.mean_rows.min(MAX_ROWS.into()) } else { 0.0 }
+    }
+
     pub(super) fn is_overloaded(&self, now: Micros) -> bool {
         self.overload.is_some_and(|overload| now < overload.until)
     }
@@ -249,7 +256,7 @@ impl<T> Queue<T> {
         };
         let waiter = self.waiters.pop(next)?;
         self.last_delay = Some(now);
-        if self.is_too_late(now, waiter.deadline) {
+        if self.is_too_late(now, waiter.deadline) || self.has_waited_too_long(now, &waiter, window) {
             return Some((waiter, None));
         }
         self.round.admitted += 1;
@@ -409,7 +416,7 @@ impl<T> Queue<T> {
         let is_outdated = !self.is_read && (is_opening || has_stalled) && !self.round.is_postponed;
         let is_too_long = length > MAX_ROUND_PERIODS * self.permits.period(self.is_read, window);
         if was_limited && !is_too_long && !is_outdated {
-            let is_burst = self.round.has_caught_up(self.waiting());
+            let is_burst = self.round.has_caught_up(self.waiting(), window.baseline.waiting_rows());
             let waits_for_backend = self.delays_commits() && window.baseline.may_have_queued(now - latency);
             if self.class != Class::Background && waits_for_backend && !is_burst && may_refute {
                 window.baseline.note_excess();
@@ -423,7 +430,7 @@ impl<T> Queue<T> {
                 self.saturated_until = now + 2 * length;
             }
         }
-        self.round = Round::begin(now, self.waiting(), is_outdated && was_limited);
+        self.round = Round::begin(now, self.waiting(), window.baseline.waiting_rows(), is_outdated && was_limited);
     }
 
     fn decide_overload(&mut self, now: Micros, latency: Micros, shed: &mut VecDeque<T>) {
@@ -457,7 +464,7 @@ impl<T> Queue<T> {
     /// not shed for this, because the last read may have waited for a lock that has just been released.
     fn oldest_read_is_late(&self, now: Micros) -> bool {
         let oldest = self.waiters.fresh().next().filter(|waiter| waiter.is_read && self.class == Class::Call);
-        oldest.and_then(|waiter| waiter.deadline).is_some_and(|it| it.is_too_close(now, self.permits.last_read))
+        oldest.and_then(|waiter| waiter.deadline).is_some_and(|it| it.is_too_close(now, self.permits.last_latency))
     }
 
     /// The backlog in a mailbox also arrives all at once, when the call before it has got a permit. That is no burst.
@@ -477,6 +484,17 @@ impl<T> Queue<T> {
     #[inline]
     fn is_too_late(&self, now: Micros, deadline: Option<Deadline>) -> bool {
         self.overload.zip(deadline).is_some_and(|(overload, deadline)| overload.is_too_late(now, deadline))
+    }
+
+    /// Whether a call has less time left than the last commit took. An overload is certain only after some rounds, and
+    /// until then the oldest calls would use the backend and time out. The latency of a commit that has waited for a
+    /// stall or a lock predicts nothing.
+    fn has_waited_too_long(&self, now: Micros, waiter: &Waiter<T>, window: &Window) -> bool {
+        let latency = self.permits.last_latency;
+        let is_queueing = self.is_congested(now) && 2 * window.baseline.pause_since(waiter.since) < latency;
+        let target = self.permits.target(target_of(self.permits.timeout), false, window);
+        let is_late = |deadline: Deadline| deadline.is_closer_than(now, latency.min(target * 3 / 2));
+        is_queueing && self.class == Class::Call && !waiter.is_read && waiter.deadline.is_some_and(is_late)
     }
 
     #[inline]

@@ -28,6 +28,8 @@ pub(super) struct Round {
     /// `None` until the next slow success.
     began: Option<Micros>,
     waiters_at_start: usize,
+    /// The rows that waited in all queues of the member.
+    waiting_rows_at_start: f32,
     /// The time during which the queue had waiters.
     pub(super) waited: Micros,
     /// The slow successes, less the others.
@@ -54,8 +56,14 @@ pub(super) struct Overload {
 }
 
 impl Round {
-    pub(super) fn begin(now: Micros, waiters: usize, is_postponed: bool) -> Self {
-        Self { began: Some(now), waiters_at_start: waiters, is_postponed, ..Self::default() }
+    pub(super) fn begin(now: Micros, waiters: usize, waiting_rows: f32, is_postponed: bool) -> Self {
+        Self {
+            began: Some(now),
+            waiters_at_start: waiters,
+            waiting_rows_at_start: waiting_rows,
+            is_postponed,
+            ..Self::default()
+        }
     }
 
     /// 0 before it has begun.
@@ -84,9 +92,10 @@ impl Round {
         4 * self.shed > self.admitted
     }
 
-    /// Whether the queue is working off a burst.
-    pub(super) const fn has_caught_up(&self, waiters: usize) -> bool {
-        waiters < self.waiters_at_start * 3 / 4 && !self.has_shed()
+    /// Whether the member is working off a burst. That of another queue delays this one too.
+    pub(super) const fn has_caught_up(&self, waiters: usize, waiting_rows: f32) -> bool {
+        let has_shrunk = waiters < self.waiters_at_start * 3 / 4 || waiting_rows < 0.75 * self.waiting_rows_at_start;
+        has_shrunk && !self.has_shed()
     }
 
     /// The shortest timeout that a call will miss, or would at the end of the next round if the queue keeps growing.

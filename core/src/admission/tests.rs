@@ -386,7 +386,7 @@ fn shrinking_window_is_no_overload() {
         waiters.insert(number, Waiter::new(0, &call("add", 0), 0, ()));
     }
     let misses_deadline = |completed| {
-        let mut round = round::Round::begin(500_000, 60, false);
+        let mut round = round::Round::begin(500_000, 60, 60.0, false);
         round.admitted = 10;
         round.slow = completed;
         round.missed_timeout(1_500_000, 1_000_000, &waiters).is_some()
@@ -421,6 +421,52 @@ fn outage_is_no_overload() {
     assert_eq!(member.report().overloaded_for, None);
     member.run(100, |_| {});
     assert_eq!([member.completed("add"), member.shed], [100, 0]);
+}
+
+/// The backend completes 100 calls a second, and twice as many arrive. Each has waited 300 ms for its grain. The drain
+/// at the start of a period delays the rounds, so the flood begins at each point of one.
+#[test]
+fn calls_do_not_begin_too_late_at_the_start_of_a_flood() {
+    for start in (4_000..8_000).step_by(100) {
+        let mut controller = Admission::default();
+        let mut backend = VecDeque::<(u64, Grant)>::new();
+        let mut late = 0;
+        for now in (start..start + 5_000).step_by(10) {
+            if let Some((deadline, grant)) = backend.pop_front() {
+                controller.finish(at(now), grant, ONE_ROW);
+                late += usize::from(now > deadline);
+            }
+            let deadline = now + 700;
+            let urgent = Work { deadline: Some(Deadline::new(at(now - 300), at(deadline))), ..call("add", now) };
+            for _ in 0..2 {
+                if let Decision::Granted(grant) = controller.request(at(now), &urgent, 0, deadline) {
+                    backend.push_back((deadline, grant));
+                }
+            }
+            let polled = from_fn(|| controller.poll(at(now)));
+            backend.extend(polled.filter_map(|(deadline, grant)| Some((deadline, grant?))));
+        }
+        assert_eq!(late, 0, "the flood begins at {start} ms");
+    }
+}
+
+/// After a stall of 700 ms, the backend needs a millisecond for each commit.
+#[test]
+fn stall_does_not_make_waiting_calls_late() {
+    let mut controller = Controller::default();
+    let first = controller.force(at(0), &call("add", 0));
+    controller.finish(at(1), first, ONE_ROW);
+    let urgent = Work { deadline: Some(Deadline::new(at(100), at(1_100))), ..call("add", 100) };
+    let mut backend = VecDeque::from(fill(&mut controller, 100, &urgent));
+    for _ in 0..50 {
+        assert!(matches!(controller.request(at(100), &urgent, 0, "add"), Decision::Queued(_)));
+    }
+    for now in 800..900 {
+        let Some(grant) = backend.pop_front() else { break };
+        controller.finish(at(now), grant, ONE_ROW);
+        backend.extend(from_fn(|| controller.poll(at(now))).map(|(_, grant)| grant.unwrap()));
+    }
+    assert!(controller.backlogged.is_empty());
 }
 
 #[test]
@@ -804,9 +850,15 @@ fn queue_with_a_backlog_joins_the_drain_of_a_flood() {
 
 /// The suspected baseline after some half seconds, each with this many commits of this latency.
 fn suspicion_after(intervals: impl IntoIterator<Item = (u64, u64)>) -> u64 {
+    suspicion_with_waiters(intervals.into_iter().map(|(commits, latency)| (commits, latency, 0.0)))
+}
+
+/// The same, and this many rows wait for a permit.
+fn suspicion_with_waiters(intervals: impl IntoIterator<Item = (u64, u64, f32)>) -> u64 {
     let mut baseline = baseline::Baseline::default();
     let mut now = 1_000_000;
-    for (commits, latency) in intervals {
+    for (commits, latency, waiting_rows) in intervals {
+        baseline.set_waiting_rows(waiting_rows);
         for _ in 0..commits {
             now += 500_000 / commits;
             baseline.record(now, latency * 1_000, 1);
@@ -819,6 +871,19 @@ fn suspicion_after(intervals: impl IntoIterator<Item = (u64, u64)>) -> u64 {
 fn commits_that_fall_behind_the_demand_are_suspected_to_be_slow() {
     let suspected = suspicion_after([(50, 100); 20].into_iter().chain([(40, 200), (40, 400), (40, 600), (40, 800)]));
     assert!(suspected >= 800, "{suspected}");
+}
+
+/// Other members take most of the backend, so this one commits no more than before.
+#[test]
+fn flood_that_waits_for_permits_is_not_suspected_to_be_slow() {
+    let flood = [(40, 200, 200.0), (40, 400, 400.0), (40, 600, 600.0), (40, 800, 800.0)];
+    assert_eq!(suspicion_with_waiters([(50, 100, 0.0); 20].into_iter().chain(flood)), 0);
+}
+
+#[test]
+fn flood_is_no_demand_while_its_commits_are_fast() {
+    let flood = [(200, 120, 500.0); 4].into_iter().chain([(150, 800, 500.0); 2]);
+    assert_eq!(suspicion_with_waiters([(50, 100, 0.0); 20].into_iter().chain(flood)), 0);
 }
 
 #[test]

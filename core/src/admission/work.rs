@@ -123,11 +123,15 @@ impl Deadline {
         self.end.saturating_sub(self.begin)
     }
 
-    /// Whether work with this latency could not be answered in time. A call that has just arrived gets its chance.
+    /// Whether work with this latency is unlikely to be answered in time.
     pub(super) fn is_too_close(self, now: Micros, latency: Micros) -> bool {
-        let with_margin = latency * 3 / 2;
+        self.is_closer_than(now, latency * 3 / 2)
+    }
+
+    /// Whether less than `time` is left. A call that has just arrived gets its chance.
+    pub(super) fn is_closer_than(self, now: Micros, time: Micros) -> bool {
         let most_of_timeout = self.timeout() - self.timeout() / 4;
-        now + with_margin.min(most_of_timeout) > self.end
+        now + time.min(most_of_timeout) > self.end
     }
 }
 

@@ -123,3 +123,15 @@ fn stall_in_a_flood_sheds_no_other_method() {
 fn gradually_slower_commits_at_a_low_rate_are_no_overload() {
     run_seeds(932_947..932_948);
 }
+
+#[test]
+#[ignore = "long"]
+fn member_with_a_small_share_recognizes_a_flood() {
+    run_seeds(922_423..922_424);
+}
+
+#[test]
+#[ignore = "long"]
+fn burst_of_another_method_does_not_end_a_suspicion() {
+    run_seeds(2_004_827..2_004_828);
+}
