@@ -20,9 +20,9 @@
 //!    neither blocks other methods nor uses their window.
 //! 5. **Work that is stuck does not count**, once later work has overtaken it. A queue that gets no permit admits a
 //!    probe at least once a second. So a locked row or a dead shard delays only its own grains.
-//! 6. **A call waits for as long as it can meet its deadline**, so bursts and failovers fail no call. It does not begin
-//!    if it is too late. If that lasts, its queue is overloaded: it serves new calls first, keeps few of them, and
-//!    sheds the others at once.
+//! 6. **A call waits for as long as it can meet its deadline**, so bursts and failovers fail no call. It is shed if it
+//!    has less time left than a commit takes. If calls would keep missing their deadlines, their queue is *overloaded*.
+//!    It then serves new calls first, keeps few of them, and sheds the others at once.
 //!
 //! A method that awaits anything [suspends](Admission::suspend) its permit. An atomic call keeps its permit while it
 //! waits for its next grain. Probes guarantee progress even then.
@@ -200,7 +200,7 @@ impl<T> Admission<T> {
         sheds
     }
 
-    /// Whether the queue of a call sheds calls.
+    /// Whether the queue of a call sheds new calls. Before that, it sheds only those that have waited too long.
     #[must_use]
     pub fn is_overloaded(&self, now: Timestamp, work: &Work<'_>) -> bool {
         self.queues.get(&work.queue()).is_some_and(|queue| queue.is_overloaded(micros(now)))

@@ -9,8 +9,8 @@
 //! Healthy calls cannot wait for two periods. So a higher baseline is *suspected* at once if the latency
 //! [jumps](Latency), or [rises without more throughput](MeanLatency). That opens the window. A stall, a large batch or
 //! a loss of capacity can look the same. The suspicion therefore ends if calls exceed the capacity anyway. It also ends
-//! if the load has risen, because this member could then take the whole backend from the others. If nothing waits, a
-//! high estimate is tested by a short drain, which healthy calls can afford.
+//! if the load has risen, because this member could then take the whole backend from the others. If no queue needs a
+//! full drain, a short one tests a high estimate that the mean latency exceeds by half. Healthy calls can afford that.
 //!
 //! Background work follows no suspicion. Its own large batches would cause the next jump, and raise its target again.
 

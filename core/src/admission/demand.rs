@@ -98,8 +98,10 @@ impl MeanLatency {
     /// Whether far more than the demand has arrived since commits became slow. A burst that has been served does not
     /// count.
     pub(super) fn has_load_risen(&self) -> bool {
-        let expected = self.higher_demand * (RISEN * self.slow_time + SECOND) + BURST_ROWS;
-        let arrived = self.written + (self.waiting_rows - self.earlier_waiting_rows).max(0.0);
+        let time = self.slow_time + (self.last_commit - self.interval.began) as f32;
+        let written = self.written + self.interval.rows as f32;
+        let expected = self.higher_demand * (RISEN * time + SECOND) + BURST_ROWS;
+        let arrived = written + (self.waiting_rows - self.earlier_waiting_rows).max(0.0);
         arrived > expected && !self.interval.has_idled
     }
 

@@ -43,8 +43,10 @@ pub(super) struct Permits {
     throughput: Throughput,
     /// The latency of its reads, which depends on the query. That of commits is the member's.
     reads: Latency,
-    /// The latency of its last success.
-    pub(super) last_latency: Micros,
+    /// The latency of its last successful read.
+    pub(super) last_read: Micros,
+    /// The latency of its last commit that no other has overtaken.
+    pub(super) last_commit: Micros,
     /// It takes part in the latest drain.
     drains: bool,
 }
@@ -71,7 +73,8 @@ impl Permits {
             has_committed: false,
             throughput: Throughput::default(),
             reads: Latency::default(),
-            last_latency: 0,
+            last_read: 0,
+            last_commit: 0,
             drains: false,
         }
     }
@@ -142,9 +145,11 @@ impl Permits {
         }
     }
 
-    /// Whether a success has waited in a queue of the backend for a good part of its target. A commit that waits for
-    /// one batch takes up to twice the baseline, so less must not begin an overload. But the commits of a flood take
-    /// about that long too, so less continues one. The target of background work can be below twice the baseline.
+    /// Whether a success has waited in a queue of the backend for a good part of its target.
+    ///
+    /// A commit that waits for one batch takes up to twice the baseline. So an overload begins only above that latency.
+    /// The commits of a flood take about as long, so an overload continues down to 1.5 times the baseline. Background
+    /// work has its own threshold, because its target can be below twice the baseline.
     #[inline]
     pub(super) fn is_slow(&self, now: Micros, grant: Grant, is_overloaded: bool, window: &Window) -> bool {
         let half_of_target = target_of_class(self.class).min(target_of(grant.timeout)) / 2;
@@ -198,12 +203,14 @@ impl Permits {
             WorkOutcome::Succeeded { .. } if grant.is_read => {
                 // No drain corrects this baseline, so it must not jump during a flood.
                 self.reads.record(now, latency, grant.is_prompt);
-                self.last_latency = latency;
+                self.last_read = latency;
             }
             WorkOutcome::Succeeded { rows } => {
                 let samples = if replace(&mut self.has_committed, true) { ROW_SAMPLES } else { 1.0 };
                 self.mean_rows += (f32::from(rows.max(1)) - self.mean_rows) / samples;
-                self.last_latency = latency;
+                if !window.baseline.has_overtaken(now - latency) {
+                    self.last_commit = latency;
+                }
                 window.record_commit(now, self.class, latency, rows);
             }
             WorkOutcome::Other if !self.has_committed => self.mean_rows = 1.0,

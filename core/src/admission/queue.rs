@@ -3,7 +3,7 @@
 //! | a queue is | from | until | effect |
 //! | --- | --- | --- | --- |
 //! | *limited* | it has waiters or no room, or is congested | none of these holds | work requests its permit first |
-//! | *congested* | a slow success while it is limited | 10 s later | suspended permits still count |
+//! | *congested* | a slow success while it is limited | 10 s later | suspended permits still count, and late calls are shed |
 //! | *saturated* | a [round](Round) counts, except in a burst | two rounds later | it drains, and allows no bursts |
 //! | *overloaded* | a round counts, and a call would be late | it is idle, or sheds little | it keeps few waiters |
 //!
@@ -183,7 +183,7 @@ impl<T> Queue<T> {
         commits && !self.waits_at_any_capacity(window)
     }
 
-    /// Loads do, whereas queries have connections of their own.
+    /// Whether its work competes with commits. Loads of grains do, whereas queries have connections of their own.
     pub(super) fn delays_commits(&self) -> bool {
         self.permits.has_committed || self.class == Class::Activation
     }
@@ -464,7 +464,7 @@ impl<T> Queue<T> {
     /// not shed for this, because the last read may have waited for a lock that has just been released.
     fn oldest_read_is_late(&self, now: Micros) -> bool {
         let oldest = self.waiters.fresh().next().filter(|waiter| waiter.is_read && self.class == Class::Call);
-        oldest.and_then(|waiter| waiter.deadline).is_some_and(|it| it.is_too_close(now, self.permits.last_latency))
+        oldest.and_then(|waiter| waiter.deadline).is_some_and(|it| it.is_too_close(now, self.permits.last_read))
     }
 
     /// The backlog in a mailbox also arrives all at once, when the call before it has got a permit. That is no burst.
@@ -487,11 +487,14 @@ impl<T> Queue<T> {
     }
 
     /// Whether a call has less time left than the last commit took. An overload is certain only after some rounds, and
-    /// until then the oldest calls would use the backend and time out. The latency of a commit that has waited for a
-    /// stall or a lock predicts nothing.
+    /// until then the oldest calls would use the backend and time out.
+    ///
+    /// The latency of a commit that has waited for a stall or a lock predicts nothing. Nor does one far above the
+    /// target, because the window shrinks after it. So it counts as at most 1.5 times the target.
     fn has_waited_too_long(&self, now: Micros, waiter: &Waiter<T>, window: &Window) -> bool {
-        let latency = self.permits.last_latency;
-        let is_queueing = self.is_congested(now) && 2 * window.baseline.pause_since(waiter.since) < latency;
+        let latency = self.permits.last_commit;
+        let pause = window.baseline.pause_since(waiter.since.min(now - latency));
+        let is_queueing = self.is_congested(now) && 2 * pause < latency;
         let target = self.permits.target(target_of(self.permits.timeout), false, window);
         let is_late = |deadline: Deadline| deadline.is_closer_than(now, latency.min(target * 3 / 2));
         is_queueing && self.class == Class::Call && !waiter.is_read && waiter.deadline.is_some_and(is_late)

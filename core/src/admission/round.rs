@@ -92,7 +92,8 @@ impl Round {
         4 * self.shed > self.admitted
     }
 
-    /// Whether the member is working off a burst. That of another queue delays this one too.
+    /// Whether this queue, or all queues together, have shrunk by a quarter without shedding. The member is then
+    /// working off a burst. All queues count, because a burst in one of them delays the others.
     pub(super) const fn has_caught_up(&self, waiters: usize, waiting_rows: f32) -> bool {
         let has_shrunk = waiters < self.waiters_at_start * 3 / 4 || waiting_rows < 0.75 * self.waiting_rows_at_start;
         has_shrunk && !self.has_shed()

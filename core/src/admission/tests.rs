@@ -431,10 +431,12 @@ fn calls_do_not_begin_too_late_at_the_start_of_a_flood() {
         let mut controller = Admission::default();
         let mut backend = VecDeque::<(u64, Grant)>::new();
         let mut late = 0;
+        let mut in_time = 0;
         for now in (start..start + 5_000).step_by(10) {
             if let Some((deadline, grant)) = backend.pop_front() {
                 controller.finish(at(now), grant, ONE_ROW);
                 late += usize::from(now > deadline);
+                in_time += usize::from(now <= deadline);
             }
             let deadline = now + 700;
             let urgent = Work { deadline: Some(Deadline::new(at(now - 300), at(deadline))), ..call("add", now) };
@@ -446,27 +448,47 @@ fn calls_do_not_begin_too_late_at_the_start_of_a_flood() {
             let polled = from_fn(|| controller.poll(at(now)));
             backend.extend(polled.filter_map(|(deadline, grant)| Some((deadline, grant?))));
         }
-        assert_eq!(late, 0, "the flood begins at {start} ms");
+        assert!(late == 0 && in_time >= 450, "{late} late and {in_time} in time, from {start} ms");
     }
 }
 
-/// After a stall of 700 ms, the backend needs a millisecond for each commit.
+/// After a stall of 700 ms, the backend needs a millisecond for each commit. The calls reach the queue before that
+/// stall ends, or after it.
 #[test]
 fn stall_does_not_make_waiting_calls_late() {
+    for arrival in [800, 802] {
+        let mut controller = Controller::default();
+        let first = controller.force(at(0), &call("add", 0));
+        controller.finish(at(1), first, ONE_ROW);
+        let urgent = Work { deadline: Some(Deadline::new(at(100), at(1_100))), ..call("add", 100) };
+        let mut backend = VecDeque::from(fill(&mut controller, 100, &urgent));
+        for now in 800..900 {
+            if now == arrival {
+                backend.extend(fill(&mut controller, now, &urgent));
+                for _ in 0..50 {
+                    assert!(matches!(controller.request(at(now), &urgent, 0, "add"), Decision::Queued(_)));
+                }
+            }
+            let Some(grant) = backend.pop_front() else { break };
+            controller.finish(at(now + 1), grant, ONE_ROW);
+            backend.extend(from_fn(|| controller.poll(at(now + 1))).map(|(_, grant)| grant.unwrap()));
+        }
+        assert!(controller.backlogged.is_empty());
+    }
+}
+
+#[test]
+fn lock_does_not_make_waiting_calls_late() {
     let mut controller = Controller::default();
-    let first = controller.force(at(0), &call("add", 0));
-    controller.finish(at(1), first, ONE_ROW);
     let urgent = Work { deadline: Some(Deadline::new(at(100), at(1_100))), ..call("add", 100) };
-    let mut backend = VecDeque::from(fill(&mut controller, 100, &urgent));
-    for _ in 0..50 {
-        assert!(matches!(controller.request(at(100), &urgent, 0, "add"), Decision::Queued(_)));
-    }
-    for now in 800..900 {
-        let Some(grant) = backend.pop_front() else { break };
-        controller.finish(at(now), grant, ONE_ROW);
-        backend.extend(from_fn(|| controller.poll(at(now))).map(|(_, grant)| grant.unwrap()));
-    }
-    assert!(controller.backlogged.is_empty());
+    let locked = controller.force(at(100), &urgent);
+    let fast = controller.force(at(790), &urgent);
+    controller.finish(at(791), fast, ONE_ROW);
+    let held = fill(&mut controller, 800, &urgent);
+    controller.request(at(800), &urgent, 0, "waits");
+    controller.finish(at(801), locked, ONE_ROW);
+    controller.finish(at(801), held[0], WorkOutcome::Other);
+    assert!(matches!(controller.poll(at(801)), Some(("waits", Some(_)))));
 }
 
 #[test]
@@ -878,6 +900,43 @@ fn commits_that_fall_behind_the_demand_are_suspected_to_be_slow() {
 fn flood_that_waits_for_permits_is_not_suspected_to_be_slow() {
     let flood = [(40, 200, 200.0), (40, 400, 400.0), (40, 600, 600.0), (40, 800, 800.0)];
     assert_eq!(suspicion_with_waiters([(50, 100, 0.0); 20].into_iter().chain(flood)), 0);
+}
+
+/// The demand is 100 rows a second, and then a commit takes 2 s.
+#[test]
+fn calls_that_arrive_during_a_slow_commit_are_no_rise_of_the_load() {
+    let has_risen = |waiting_rows| {
+        let mut mean = demand::MeanLatency::default();
+        for commit in 1..=1_000 {
+            mean.record(10_000 * commit, 10_000, 1, 10_000);
+        }
+        mean.waiting_rows = waiting_rows;
+        mean.record(12_000_000, 2_000_000, 1, 10_000);
+        mean.has_load_risen()
+    };
+    assert_eq!([200.0, 600.0].map(has_risen), [false, true]);
+}
+
+#[test]
+fn only_calls_that_will_commit_count_as_waiting_rows() {
+    let mut controller = Controller::default();
+    for work in [call("add", 0), work("remind", Class::Background), Work { is_read: true, ..call("search", 0) }] {
+        let grant = controller.force(at(0), &work);
+        controller.finish(at(0), grant, WorkOutcome::Succeeded { rows: 2 });
+        fill(&mut controller, 0, &work);
+        for _ in 0..5 {
+            assert!(matches!(controller.request(at(0), &work, 0, work.method), Decision::Queued(_)));
+        }
+    }
+    controller.tick(at(0), Duration::ZERO);
+    assert_eq!(controller.window.baseline.waiting_rows(), 10.0);
+}
+
+#[test]
+fn round_has_caught_up_if_its_queue_or_all_queues_have_shrunk() {
+    let round = round::Round::begin(0, 20, 100.0, false);
+    let waiting = [(20, 100.0), (10, 90.0), (20, 50.0)];
+    assert_eq!(waiting.map(|(waiters, rows)| round.has_caught_up(waiters, rows)), [false, true, true]);
 }
 
 #[test]
