@@ -132,6 +132,12 @@ fn member_with_a_small_share_recognizes_a_flood() {
 
 #[test]
 #[ignore = "long"]
+fn calls_that_wait_for_slow_commits_do_not_end_a_suspicion() {
+    run_seeds(973_053..973_054);
+}
+
+#[test]
+#[ignore = "long"]
 fn burst_of_another_method_does_not_end_a_suspicion() {
     run_seeds(2_004_827..2_004_828);
 }

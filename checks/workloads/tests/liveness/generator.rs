@@ -1,4 +1,5 @@
-//! Draws the scenario of a seed. It leaves out what no design could serve, as `docs/internals/workloads.md` explains.
+//! Draws the scenario of a seed. It leaves out what no design could serve, and the known limitations of admission
+//! control. `docs/internals/workloads.md` lists both.
 
 use std::time::Duration;
 
@@ -249,7 +250,8 @@ impl Generator {
         let last_end = self.scenario.faults.iter().map(end).max().unwrap();
         let lasts = self.scenario.faults.iter().any(Fault::lasts);
         let recovery = if !lasts && self.random.random() { REPORT_RECOVERY } else { RECOVERY };
-        self.scenario.length = last_end + recovery + 5 * SECOND;
+        let queries: Duration = self.scenario.faults.iter().map(Fault::time_to_measure_queries).sum();
+        self.scenario.length = last_end + recovery + queries + 5 * SECOND;
     }
 
     fn pick<T: Copy>(&mut self, values: &[T]) -> T {

@@ -142,11 +142,10 @@ async fn import(context: &ClusterContext, items: u32, has_jobs: bool) {
     }
 }
 
-/// Returns when the run has ended, and its healthy calls have their answers. The load continues until then.
+/// Returns when the run has ended, and its calls have their answers. The load continues until then.
 async fn observe(world: &World, journal: &Journal, scenario: &Scenario) {
     poll_problems(world, journal, scenario.length).await;
-    let is_pending =
-        |call: &Call| call.stream < scenario.healthy.len() && call.sent < scenario.length && call.answer.is_none();
+    let is_pending = |call: &Call| call.sent < scenario.length && call.answer.is_none();
     while journal.records().calls.iter().any(is_pending) {
         sleep(SECOND / 10).await;
     }

@@ -197,6 +197,14 @@ impl Fault {
         }
     }
 
+    /// The throughput of slow queries shows only after several of them have ended.
+    pub(crate) fn time_to_measure_queries(&self) -> Duration {
+        match self.kind {
+            FaultKind::SlowQueries { time, traffic } => 4 * traffic.form.queries() * time,
+            _ => Duration::ZERO,
+        }
+    }
+
     pub(crate) fn lasts(&self) -> bool {
         self.period.end == NEVER
     }

@@ -75,7 +75,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
     },
     // The same for commits that grow slower gradually, or whose latency varies.
     Defect {
-        name: "NoFall",
+        name: "NoGradualRise",
         rule: "no_harm",
         file: "core/src/admission/demand.rs",
         text: "if is_within_demand",

@@ -43,11 +43,7 @@ pub(super) fn flood_is_shed(observed: &Observed<'_>) -> Result<(), String> {
     let last_change = faults.iter().map(|it| if it.lasts() { it.period.start } else { it.period.end }).max();
     for (position, stream) in observed.scenario.streams().iter().enumerate() {
         let Some(fault) = stream.fault.filter(|fault| observed.exceeds_capacity(fault)) else { continue };
-        // The throughput shows only after several queries have ended, so these have to fit the timeout.
-        let queries = match fault.kind {
-            FaultKind::SlowQueries { time, traffic } => 4 * traffic.form.queries() * time,
-            _ => Duration::ZERO,
-        };
+        let queries = fault.time_to_measure_queries();
         if queries > stream.traffic.timeout {
             continue;
         }
@@ -66,7 +62,7 @@ pub(super) fn flood_is_shed(observed: &Observed<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// A fault that lasts may cost as much as [`isolation`] allows.
+/// Beside a fault that lasts, 1 % of the calls may fail, as in [`isolation`]. Otherwise none may.
 fn tolerated_percentage(observed: &Observed<'_>) -> usize {
     usize::from(observed.scenario.faults.iter().any(Fault::lasts))
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::Observed;
+use crate::form::Form;
 use crate::grains::DELAY;
 use crate::scenario::{FaultKind, RECOVERY, SECOND};
 
@@ -21,9 +22,10 @@ pub(super) fn background_progress(observed: &Observed<'_>) -> Result<(), String>
             kind => matches!(kind, FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::LowCapacity(_)),
         };
         let unblocked = scenario.faults.iter().filter(|fault| delays(fault.kind)).map(|fault| fault.period.end).max();
+        let delay = if traffic.form == Form::Scheduled { DELAY } else { Duration::ZERO };
         for call in observed.calls_of(stream) {
             let Some(answer) = call.answer.as_ref().filter(|answer| answer.error.is_none()) else { continue };
-            let due = answer.at.max(unblocked.unwrap_or_default()) + DELAY + RECOVERY;
+            let due = answer.at.max(unblocked.unwrap_or_default()) + delay + RECOVERY;
             if call.completed.unwrap_or(scenario.length) > due {
                 return Err(format!(
                     "the work of a call ({:?}) at {:?} is not done by {due:?}",
