@@ -97,7 +97,7 @@ impl Baseline {
     }
 
     pub(super) const fn set_waiting_rows(&mut self, rows: f32) {
-        self.mean.waiting_rows = rows;
+        self.mean.set_waiting_rows(rows);
     }
 
     /// The longest recent pause in successful commits, if it has ended after this time.

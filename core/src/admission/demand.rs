@@ -6,7 +6,8 @@
 //! result is only a suspicion.
 //!
 //! A member's throughput in a flood is only its share of the backend, which can be less than its demand. So the calls
-//! that wait for a permit count as load too.
+//! that wait for a permit count as load too. A flood adds to them steadily. A burst arrives at once, and counts only
+//! when it is written.
 
 use core::mem::replace;
 
@@ -63,6 +64,8 @@ pub(super) struct MeanLatency {
     /// The rows of the calls that wait for a permit, and of those that waited when the demand was last updated.
     pub(super) waiting_rows: f32,
     earlier_waiting_rows: f32,
+    /// Their largest rise between two ticks since then.
+    largest_burst: f32,
 }
 
 /// A sample of commits. It begins and ends with one, so that it has whole batches.
@@ -88,6 +91,11 @@ impl MeanLatency {
         }
     }
 
+    pub(super) const fn set_waiting_rows(&mut self, rows: f32) {
+        self.largest_burst = self.largest_burst.max(rows - self.waiting_rows);
+        self.waiting_rows = rows;
+    }
+
     /// A drain lowers the throughput on purpose, so its interval does not count.
     pub(super) fn record_in_drain(&mut self, now: Micros, latency: Micros) {
         self.lowest = self.lowest.min(latency);
@@ -101,7 +109,7 @@ impl MeanLatency {
         let time = self.slow_time + (self.last_commit - self.interval.began) as f32;
         let written = self.written + self.interval.rows as f32;
         let expected = self.higher_demand * (RISEN * time + SECOND) + BURST_ROWS;
-        let arrived = written + (self.waiting_rows - self.earlier_waiting_rows).max(0.0);
+        let arrived = written + (self.waiting_rows - self.earlier_waiting_rows - self.largest_burst).max(0.0);
         arrived > expected && !self.interval.has_idled
     }
 
@@ -138,6 +146,7 @@ impl MeanLatency {
             self.slow_time = 0.0;
             self.written = 0.0;
             self.earlier_waiting_rows = self.waiting_rows;
+            self.largest_burst = 0.0;
         } else if self.has_load_risen() {
             self.lowest = 0;
         }

@@ -487,7 +487,8 @@ impl<T> Queue<T> {
     }
 
     /// Whether a call has less time left than the last commit took. An overload is certain only after some rounds, and
-    /// until then the oldest calls would use the backend and time out.
+    /// until then the oldest calls would use the backend and time out. Shedding it helps only if a newer call
+    /// has the time, so the end of a burst still runs.
     ///
     /// The latency of a commit that has waited for a stall or a lock predicts nothing. Nor does one far above the
     /// target, because the window shrinks after it. So it counts as at most 1.5 times the target.
@@ -497,7 +498,9 @@ impl<T> Queue<T> {
         let is_queueing = self.is_congested(now) && 2 * pause < latency;
         let target = self.permits.target(target_of(self.permits.timeout), false, window);
         let is_late = |deadline: Deadline| deadline.is_closer_than(now, latency.min(target * 3 / 2));
-        is_queueing && self.class == Class::Call && !waiter.is_read && waiter.deadline.is_some_and(is_late)
+        let newest_has_time = || self.waiters.fresh().next_back().is_some_and(|it| !it.deadline.is_some_and(is_late));
+        let commits = self.class == Class::Call && !waiter.is_read;
+        is_queueing && commits && waiter.deadline.is_some_and(is_late) && newest_has_time()
     }
 
     #[inline]

@@ -468,6 +468,8 @@ fn stall_does_not_make_waiting_calls_late() {
                 for _ in 0..50 {
                     assert!(matches!(controller.request(at(now), &urgent, 0, "add"), Decision::Queued(_)));
                 }
+                let newer = Work { deadline: Some(Deadline::new(at(now), at(now + 1_000))), ..urgent };
+                controller.request(at(now), &newer, 0, "newer");
             }
             let Some(grant) = backend.pop_front() else { break };
             controller.finish(at(now + 1), grant, ONE_ROW);
@@ -475,6 +477,20 @@ fn stall_does_not_make_waiting_calls_late() {
         }
         assert!(controller.backlogged.is_empty());
     }
+}
+
+/// The backend needs 10 ms for a commit. A burst has 400 ms left, which is too little for its last calls.
+#[test]
+fn late_call_is_shed_only_for_a_newer_one() {
+    let is_shed = |has_newer: bool| {
+        let urgent = |now| Work { deadline: Some(Deadline::new(at(now), at(now + 1_000))), ..call("add", now) };
+        let mut member = Member { now: 600, ..Member::default() };
+        member.offer(urgent(0), 65);
+        member.offer(urgent(member.now), usize::from(has_newer));
+        member.run(40, |_| {});
+        member.shed > 0
+    };
+    assert_eq!([false, true].map(is_shed), [false, true]);
 }
 
 #[test]
@@ -486,6 +502,8 @@ fn lock_does_not_make_waiting_calls_late() {
     controller.finish(at(791), fast, ONE_ROW);
     let held = fill(&mut controller, 800, &urgent);
     controller.request(at(800), &urgent, 0, "waits");
+    let newer = Work { deadline: Some(Deadline::new(at(800), at(1_800))), ..urgent };
+    controller.request(at(800), &newer, 0, "newer");
     controller.finish(at(801), locked, ONE_ROW);
     controller.finish(at(801), held[0], WorkOutcome::Other);
     assert!(matches!(controller.poll(at(801)), Some(("waits", Some(_)))));
@@ -875,13 +893,14 @@ fn suspicion_after(intervals: impl IntoIterator<Item = (u64, u64)>) -> u64 {
     suspicion_with_waiters(intervals.into_iter().map(|(commits, latency)| (commits, latency, 0.0)))
 }
 
-/// The same, and this many rows wait for a permit.
+/// The same, and the rows that wait for a permit change steadily to this number.
 fn suspicion_with_waiters(intervals: impl IntoIterator<Item = (u64, u64, f32)>) -> u64 {
     let mut baseline = baseline::Baseline::default();
     let mut now = 1_000_000;
     for (commits, latency, waiting_rows) in intervals {
-        baseline.set_waiting_rows(waiting_rows);
-        for _ in 0..commits {
+        let earlier = baseline.waiting_rows();
+        for commit in 1..=commits {
+            baseline.set_waiting_rows(earlier + (waiting_rows - earlier) * commit as f32 / commits as f32);
             now += 500_000 / commits;
             baseline.record(now, latency * 1_000, 1);
         }
@@ -915,6 +934,23 @@ fn calls_that_arrive_during_a_slow_commit_are_no_rise_of_the_load() {
         mean.has_load_risen()
     };
     assert_eq!([200.0, 600.0].map(has_risen), [false, true]);
+}
+
+/// The demand is 100 rows a second, and then 600 rows arrive while a commit takes 700 ms.
+#[test]
+fn waiting_burst_is_no_rise_of_the_load() {
+    let has_risen = |ticks: u16| {
+        let mut mean = demand::MeanLatency::default();
+        for commit in 1..=1_000 {
+            mean.record(10_000 * commit, 10_000, 1, 10_000);
+        }
+        for tick in 1..=ticks {
+            mean.set_waiting_rows(f32::from(600 * tick / ticks));
+        }
+        mean.record(10_700_000, 700_000, 1, 10_000);
+        mean.has_load_risen()
+    };
+    assert_eq!([1, 10].map(has_risen), [false, true]);
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::form::{Flood, Form, Lazy};
 use crate::journal::Call;
+use crate::run::run;
 use crate::runner::{assert_passes, run_seeds};
 use crate::scenario::{Arrivals, Callers, Delay, Fault, FaultKind, NEVER, RECOVERY, SECOND, Scenario, Speed, Traffic};
 
@@ -40,6 +41,18 @@ fn commits_that_grow_slower_and_vary_cause_no_shedding() {
     let changes = Traffic::new(Form::Plain, Arrivals::Even, 150.0);
     let delay = Delay { mean: SECOND * 8 / 10, ramp: 2 * SECOND, jitter: 0.5 };
     assert_passes(&scenario(5_000, changes, vec![fault(FaultKind::SlowCommits(delay), 8 * SECOND)], 12 * SECOND));
+}
+
+#[test]
+#[ignore = "long"]
+fn bursts_during_slow_commits_cause_no_shedding() {
+    let slow = FaultKind::SlowCommits(Delay::constant(SECOND * 7 / 10));
+    let faults = vec![Fault { kind: slow, period: 10 * SECOND..18 * SECOND }];
+    let mut scenario = scenario(1_000, Traffic::new(Form::Keyed, Arrivals::Even, 25.0), faults, 16 * SECOND);
+    scenario.healthy.push(Traffic::new(Form::Plain, Arrivals::Bursts(5 * SECOND), 100.0));
+    for seed in 0..8 {
+        assert_eq!(run(&scenario, seed).violation.map(|it| it.message), None, "seed {seed}");
+    }
 }
 
 #[test]
