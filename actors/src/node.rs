@@ -191,9 +191,11 @@ pub(crate) trait Activator: Send + Sync {
     /// Deactivates a grain, if it is active.
     fn deactivate(&self, node: &Arc<Node>, identity: &ClusterIdentity);
 
-    /// Discards grains, because another cluster may have used the storage backend. None of them starts a turn after
-    /// this returns. After a `merge`, no grain activates until all members have confirmed the topology of that version.
-    fn discard(&self, node: &Arc<Node>, scope: DiscardScope, merge: Option<TopologyVersion>);
+    /// Discards grains, because another cluster may have run them. None of them starts a turn after this returns.
+    fn discard(&self, node: &Arc<Node>, scope: DiscardScope);
+
+    /// Activates no grain until all members have confirmed the topology of this version.
+    fn restart_handover(&self, node: &Arc<Node>, version: TopologyVersion);
 
     /// Stops all grains and prevents new activations.
     fn halt(&self, node: &Arc<Node>, cause: Cause);

@@ -332,12 +332,10 @@ impl Activations {
                 self.expedite(now, activation, out);
                 self.settle(now, out);
             }
-            InternalInput::Discard { kinds, merge } => {
-                if let Some(version) = merge {
-                    self.handover.restart(now, version);
-                    self.settle(now, out);
-                }
-                self.discard(now, &kinds, out);
+            InternalInput::Discard { kinds } => self.discard(now, &kinds, out),
+            InternalInput::RestartHandover(version) => {
+                self.handover.restart(now, version);
+                self.settle(now, out);
             }
             InternalInput::Parked(activation, end, parcel) => {
                 self.handover.clock.advance(now);

@@ -13,8 +13,9 @@
 //!    them until it learns that the old activation has stopped. It asks the sender to drain those first that its
 //!    callers wait for.
 //! 4. A member that has left or was declared dead runs nothing, and is not asked.
-//! 5. When two clusters on one storage backend merge, their members discard their activations and start again at
-//!    rule 1. A new activation thus loads its state after the last write of the other cluster.
+//! 5. When two clusters merge, their members start again at rule 1. A grain that only one of them has run thus moves as
+//!    in a join. With a storage backend, they also discard their activations. A new activation then loads its state
+//!    after the last write of the other cluster.
 //!
 //! # Why two members never run the same identity
 //! Two serving members know each other. Any member that has confirmed the first one's topology knows the first one. It

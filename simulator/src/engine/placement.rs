@@ -15,7 +15,7 @@ use gristmill_core::placement::activations::{Activations, Config, Effect, Event,
 use gristmill_core::placement::{Confirmation, DeactivationReason, Location, Rendezvous, Unresolved};
 use gristmill_core::{Member, Outbox, RequestId, Timestamp};
 use gristmill_messages::cluster::{TopologyConfirmation, TopologyConfirmationRequest};
-use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash, TopologyVersion};
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash};
 use prost::Message;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
@@ -165,11 +165,12 @@ impl Simulation {
         let entered = |member: &Member| (member.id, *placement_state.entered_at.get(&member.id).unwrap_or(&self.now));
         placement_state.entered_at = topology.members().iter().chain(topology.leaving()).map(entered).collect();
 
-        if change == TopologyChange::Merge && self.backend.is_some() {
-            match self.config.bug {
-                Some(Bug::IgnoresMerge) => {}
-                Some(Bug::SkipsMergeHandover) => self.discard(id, None),
-                _ => self.discard(id, Some(topology.version())),
+        if change == TopologyChange::Merge && self.config.bug != Some(Bug::IgnoresMerge) {
+            if self.config.bug != Some(Bug::SkipsMergeHandover) {
+                self.interrupt_placement(id, InternalInput::RestartHandover(topology.version()));
+            }
+            if self.backend.is_some() {
+                self.discard(id);
             }
         }
         if let Some(updated) = updated {
@@ -177,14 +178,17 @@ impl Simulation {
         }
     }
 
-    /// Discards the activations of a process. After a merge, it also restarts the handover for this topology.
-    pub(super) fn discard(&mut self, id: ProcessId, merge: Option<TopologyVersion>) {
+    /// Discards the activations of a process.
+    pub(super) fn discard(&mut self, id: ProcessId) {
+        self.interrupt_placement(id, InternalInput::Discard { kinds: vec!["grain".into()] });
+    }
+
+    fn interrupt_placement(&mut self, id: ProcessId, input: InternalInput) {
         let process = &mut self.processes[id.0];
         let Some(placement_state) = &mut process.placement_state else { return };
         let now = process.clock.at(self.now);
         let mut out = Outbox::new();
         placement_state.settled.clear();
-        let input = InternalInput::Discard { kinds: vec!["grain".into()], merge };
         placement_state.activations.handle_internal(now, input, &mut out);
         self.perform_placement(id, out);
     }

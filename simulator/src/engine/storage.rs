@@ -145,7 +145,7 @@ impl Simulation {
                     });
                 }
                 Effect::Discard(DiscardScope::Precaution) if self.has_movable_grains() => {}
-                Effect::Discard(_) => self.discard(id, None),
+                Effect::Discard(_) => self.discard(id),
             }
         }
         if out.drain_events().any(|event| matches!(event, Event::Refused(_))) {

@@ -126,7 +126,9 @@ impl Activator for Reports {
 
     fn deactivate(&self, _: &Arc<Node>, _: &ClusterIdentity) {}
 
-    fn discard(&self, _: &Arc<Node>, _: DiscardScope, _: Option<gristmill_messages::TopologyVersion>) {}
+    fn discard(&self, _: &Arc<Node>, _: DiscardScope) {}
+
+    fn restart_handover(&self, _: &Arc<Node>, _: gristmill_messages::TopologyVersion) {}
 
     fn halt(&self, _: &Arc<Node>, _: Cause) {}
 

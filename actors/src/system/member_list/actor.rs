@@ -33,6 +33,9 @@ use crate::system::member_list::publish::publish;
 use crate::system::member_list::witness::RosterStore;
 use crate::telemetry::event::{ClusterEvent, FenceReason};
 
+/// The most addresses with a rejected handshake that a member remembers. It then warns of each again.
+const MAX_REJECTING_ADDRESSES: usize = 1_024;
+
 /// Owns the membership table of a member and publishes its topology.
 pub(crate) struct MemberListActor;
 
@@ -43,6 +46,8 @@ pub(crate) struct MemberListState {
     joins: FnvHashMap<RequestId, PeerRequest>,
     /// The addresses to which a join request is in flight.
     pending_joins: HashSet<Address>,
+    /// The addresses whose rejection has been logged.
+    rejecting: HashSet<Address>,
     started_at: Instant,
     joined: Option<oneshot::Sender<Result<(), NotJoined>>>,
     departed: Option<oneshot::Sender<()>>,
@@ -78,6 +83,7 @@ impl Actor for MemberListActor {
             out: Outbox::new(),
             joins: FnvHashMap::default(),
             pending_joins: HashSet::default(),
+            rejecting: HashSet::default(),
             started_at: Instant::now(),
             joined: None,
             departed: None,
@@ -107,8 +113,11 @@ impl Actor for MemberListActor {
             MemberListMessage::Revisit(addresses) => state.revisit(&myself, addresses),
             MemberListMessage::Busy => state.membership.seed_is_busy(state.node.clock.now()),
             MemberListMessage::Membership(input) => {
-                if let Input::JoinAnswered { address, .. } = &input {
+                if let Input::JoinAnswered { address, answer } = &input {
                     state.pending_joins.remove(address);
+                    if let Err(ContactFailure::Refused(reason)) = answer {
+                        state.warn_of_rejection(address, reason);
+                    }
                 }
                 state.step(&myself, input);
             }
@@ -403,6 +412,16 @@ impl MemberListState {
         });
     }
 
+    /// A start that fails has the reason in its error instead. After one that succeeds, that seed is asked again.
+    fn warn_of_rejection(&mut self, address: &Address, reason: &str) {
+        if self.rejecting.len() >= MAX_REJECTING_ADDRESSES {
+            self.rejecting.clear();
+        }
+        if self.membership.phase() == Phase::Up && self.rejecting.insert(address.clone()) {
+            logging::warn!(%address, reason, "ignoring a node that rejects this one; check the seeds if they list it");
+        }
+    }
+
     fn send(&self, myself: &ActorRef<MemberListMessage>, to: MemberId, address: Address, message: Message) {
         let node = Arc::clone(&self.node);
         let myself = myself.clone();
@@ -491,18 +510,23 @@ impl MemberListState {
         }
     }
 
-    /// Like [`refresh`](Self::refresh), but first discards the activations that the other cluster may have outdated.
+    /// Like [`refresh`](Self::refresh), but first restarts the handover. With a storage backend, it also discards the
+    /// activations that the other cluster may have outdated.
     fn refresh_after_merge(&self) {
         let node = &self.node;
         let last = Arc::clone(node.view.load().topology());
         let updated = self.membership.topology_after(&last, node.clock.now());
 
-        // Parcels that wait for a successor must not start on one that has served their grains meanwhile.
-        if (node.config.storage.is_some() || node.departure.state().awaits_successor())
-            && let Some(parts) = node.parts()
-        {
-            let topology = updated.as_ref().map_or(&last, |updated| &updated.topology);
-            parts.directory.discard(node, DiscardScope::All, Some(topology.version()));
+        let topology = updated.as_ref().map_or(&last, |updated| &updated.topology);
+        let members = topology.members().len();
+        logging::warn!(members, "this cluster has merged with another one; a grain may have run in both");
+
+        if let Some(parts) = node.parts() {
+            parts.directory.restart_handover(node, topology.version());
+            // Parcels that wait for a successor must not start on one that has served their grains meanwhile.
+            if node.config.storage.is_some() || node.departure.state().awaits_successor() {
+                parts.directory.discard(node, DiscardScope::All);
+            }
         }
         if let Some(updated) = updated {
             self.publish_topology(updated);

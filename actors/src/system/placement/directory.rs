@@ -402,7 +402,7 @@ impl Activator for Directory {
         self.step(node, InternalInput::DeactivateOnRequest(activation));
     }
 
-    fn discard(&self, node: &Arc<Node>, scope: DiscardScope, merge: Option<TopologyVersion>) {
+    fn discard(&self, node: &Arc<Node>, scope: DiscardScope) {
         // The caller may be on the control thread, where no task of a grain must run.
         let _runtime = enter_unless_current(&node.runtime);
         // A trait grain declares neither its stored state nor its `hand_over`.
@@ -416,8 +416,14 @@ impl Activator for Directory {
             let may_be_stale = |kind: &str| !is_reserved_kind(kind) || kind == STORED_TOPIC_KIND;
             let in_scope = inner.kinds.values().filter(|kind| scope == DiscardScope::All || !is_only_in_memory(kind));
             let kinds = in_scope.map(Kind::name).filter(|kind| may_be_stale(kind.as_str())).cloned().collect();
-            inner.step(node, InternalInput::Discard { kinds, merge })
+            inner.step(node, InternalInput::Discard { kinds })
         });
+    }
+
+    fn restart_handover(&self, node: &Arc<Node>, version: TopologyVersion) {
+        // As in `discard`.
+        let _runtime = enter_unless_current(&node.runtime);
+        self.step(node, InternalInput::RestartHandover(version));
     }
 
     fn halt(&self, node: &Arc<Node>, cause: Cause) {

@@ -180,7 +180,7 @@ impl OwnershipDriver {
             }
             Effect::Discard(scope) => {
                 if let Some(parts) = node.parts() {
-                    parts.directory.discard(&node, scope, None);
+                    parts.directory.discard(&node, scope);
                 }
             }
         }

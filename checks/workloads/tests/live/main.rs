@@ -9,6 +9,7 @@ mod handover;
 mod harness;
 mod hooks;
 mod idle_actors;
+mod joins;
 mod local_kinds;
 mod memory_budget;
 mod message_types;

@@ -224,6 +224,8 @@ fn failed_join_reports_its_reason() {
     let mut refused = start(&["host:2", "host:3"]);
     let answer = Err(ContactFailure::Refused("another cluster".into()));
     refused.input(1, Input::JoinAnswered { address: "host:2".into(), answer });
+    assert_eq!(refused.events, [], "the other seed may accept it");
+    refused.run_to(10_000);
     assert_eq!(failed(refused), "host:2 refused: another cluster");
 
     // proves MG-3.2

@@ -65,10 +65,10 @@ pub enum InternalInput {
     Discard {
         /// The kinds whose activations may hold outdated state.
         kinds: Vec<KindName>,
-        /// Set if two clusters have merged. Nothing is then activated until every member has confirmed the topology
-        /// with this version, or a later one.
-        merge: Option<TopologyVersion>,
     },
+    /// Two clusters have merged. Nothing is activated until every member has confirmed the topology with this version,
+    /// or a later one.
+    RestartHandover(TopologyVersion),
     /// Like [`Input::Ended`] or [`Input::ActivationFailed`], for an activation that leaves a parcel.
     Parked(ActivationId, Result<DeactivationReason, Unresolved>, SealedParcel),
     /// Like [`Input::Halt`]. The grains are stopped with the cause of the first halt.

@@ -112,7 +112,7 @@ impl DirectoryNode {
     /// Discards the activations of a kind. Returns their number and all effects.
     fn discard(&mut self, kind: &str) -> (usize, Vec<Effect>) {
         let mut out = Outbox::new();
-        let input = InternalInput::Discard { kinds: vec![kind.into()], merge: None };
+        let input = InternalInput::Discard { kinds: vec![kind.into()] };
         self.activations.handle_internal(self.now, input, &mut out);
         let Some(InternalEvent::Discarded(discarded)) = out.drain_events().next() else { panic!("no count") };
         self.activations.check_invariants();
@@ -123,7 +123,7 @@ impl DirectoryNode {
     /// The effects of restarting the handover, without timers.
     fn restart_handover(&mut self, version: u64) -> Vec<Effect> {
         let mut out = Outbox::new();
-        let input = InternalInput::Discard { kinds: vec![], merge: Some(TopologyVersion::new(version)) };
+        let input = InternalInput::RestartHandover(TopologyVersion::new(version));
         self.activations.handle_internal(self.now, input, &mut out);
         bulk::Output::of(out).effects
     }

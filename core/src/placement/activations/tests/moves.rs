@@ -189,7 +189,7 @@ fn discard_drops_memory_and_keeps_flushes() {
     let mut node = DirectoryNode::moving();
     node.parks(1);
     node.parks(3);
-    let discarded = node.output(InternalInput::Discard { kinds: vec![KIND.into()], merge: None });
+    let discarded = node.output(InternalInput::Discard { kinds: vec![KIND.into()] });
     assert_eq!(discarded.events, [dropped(1, DropCause::Outdated), InternalEvent::Discarded(1)]);
     assert_eq!(node.parks(2).events.last(), Some(&dropped(2, DropCause::Outdated)));
     assert_eq!(offered(&node.is_fetched(&[])), [3]);
