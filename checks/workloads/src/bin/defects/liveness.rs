@@ -52,7 +52,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
     // The queries of a method use the permits of its other calls.
     Defect {
         name: "SharedQueue",
-        rule: "isolation",
+        rule: "flood_is_shed",
         file: "actors/src/node/tables/admission.rs",
         text: "8 * self.subqueue as u32",
         replacement: "if $ON && matches!(self.subqueue, Subqueue::Queries) { 0 } else { $0 }",
