@@ -923,7 +923,7 @@ fn flood_that_waits_for_permits_is_not_suspected_to_be_slow() {
 
 /// The demand is 100 rows a second, and then a commit takes 2 s.
 #[test]
-fn calls_that_arrive_during_a_slow_commit_are_no_rise_of_the_load() {
+fn usual_arrivals_during_a_slow_commit_are_no_flood() {
     let has_risen = |waiting_rows| {
         let mut mean = demand::MeanLatency::default();
         for commit in 1..=1_000 {
