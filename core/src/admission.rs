@@ -17,7 +17,8 @@
 //! 4. **Each kind and method has a queue.** A free permit goes to the class that holds fewer rows, and there to the
 //!    queue that holds the fewest. The rows of an overloaded queue count twice. A queue gets between half and twice
 //!    the permits that its own throughput justifies. Reads are limited by that throughput alone. Slow SQL therefore
-//!    neither blocks other methods nor uses their window.
+//!    neither blocks other methods nor uses their window. The first permits of calls may exceed the window, unless
+//!    their queue is overloaded.
 //! 5. **Work that is stuck does not count**, once later work has overtaken it. A queue that gets no permit admits a
 //!    probe at least once a second. So a locked row or a dead shard delays only its own grains.
 //! 6. **A call waits for as long as it can meet its deadline**, so bursts and failovers fail no call. It is shed if it

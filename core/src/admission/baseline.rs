@@ -14,7 +14,6 @@
 //!
 //! Background work follows no suspicion. Its own large batches would cause the next jump, and raise its target again.
 
-use core::mem::replace;
 use core::time::Duration;
 
 use super::demand::MeanLatency;
@@ -40,8 +39,6 @@ pub(super) struct Baseline {
     mean: MeanLatency,
     /// The baseline that these two suggest.
     pub(super) suspected: Micros,
-    /// A new suspicion needs a round trip to open the window. That postpones a round that began before this time.
-    pub(super) opens_until: Micros,
     /// About the highest latency among the last commits.
     recent: Micros,
     /// When the last of them began.
@@ -130,9 +127,10 @@ impl Baseline {
         since < self.last_began && self.now > since + TARGET_MICROS.max(2 * self.recent)
     }
 
-    /// Whether recent commits take three times the baseline. A target that follows the baseline causes less.
+    /// Whether recent commits take three times the baseline. A target that follows the baseline causes less. The last
+    /// drain counts at once, although the measured baseline follows it only after another period.
     pub(super) fn is_mostly_queueing(&self) -> bool {
-        self.recent >= 3 * self.highest()
+        self.recent >= 3 * self.highest().max(self.current.unwrap_or_default())
     }
 
     /// Whether slow work that began at this time may have waited in the backend's queue. An atomic call waits there
@@ -168,12 +166,7 @@ impl Baseline {
             self.latency.lowest = 0;
         }
         // The mean gets a margin, because it lags behind a latency that is still growing.
-        let earlier = replace(&mut self.suspected, self.latency.lowest.max(self.mean.lowest * 3 / 2));
-        if self.suspected <= TARGET_MICROS / 2 {
-            self.opens_until = 0;
-        } else if self.suspected > 2 * earlier {
-            self.opens_until = now + latency.min(TARGET_MICROS);
-        }
+        self.suspected = self.latency.lowest.max(self.mean.lowest * 3 / 2);
         self.recent = latency.max(self.recent - self.recent / RECENT_DIVISOR);
         if self.current.is_none_or(|lowest| latency < lowest) {
             self.current = Some(latency);

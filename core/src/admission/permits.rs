@@ -82,10 +82,10 @@ impl Permits {
     /// A queue gets the permits that its own throughput justifies. For commits it gets between half and twice as many,
     /// depending on the room in the member's window. For background work, the lower bound follows its own target.
     ///
-    /// A call that blocks a mailbox needs no room for its first permits. Otherwise the flood of another method would
-    /// wait behind it, where nothing measures or sheds that flood.
+    /// The first permits of calls may exceed the window, unless their queue is overloaded. The rows of a flood can fill
+    /// it for seconds, because it shrinks as fast as they return.
     #[inline]
-    pub(super) fn has_room(&self, now: Micros, is_read: bool, blocks_mailbox: bool, window: &Window) -> bool {
+    pub(super) fn has_room(&self, now: Micros, is_read: bool, is_overloaded: bool, window: &Window) -> bool {
         if let Some(has_room) = self.drain_has_room(now, window) {
             return has_room;
         }
@@ -97,7 +97,7 @@ impl Permits {
             let floor = if self.class == Class::Call { FLOOR.max(window.connections) } else { FLOOR };
             return self.in_flight < floor || in_flight < own + FLOOR as f32 * TARGET_MICROS as f32 / period as f32;
         }
-        if blocks_mailbox && self.class == Class::Call && self.in_flight < FLOOR {
+        if !is_overloaded && self.class == Class::Call && self.in_flight < FLOOR && window.has_reserve(now) {
             return true;
         }
         let part =

@@ -62,8 +62,7 @@ pub(super) struct Queue<T> {
     is_read: bool,
     waiters: Waiters<T>,
     /// Its latest request was delayed, with more messages behind it in its mailbox. The queue of a hot grain has at
-    /// most one waiter, so only this shows that it is not idle. Unless it is overloaded, it also gets its first permits
-    /// without room in the window. The next request that needs no wait clears it.
+    /// most one waiter, so only this shows that it is not idle. The next request that needs no wait clears it.
     blocks_mailbox: bool,
     /// The time of the latest input.
     advanced: Micros,
@@ -410,10 +409,9 @@ impl<T> Queue<T> {
         }
         let long_target = target.max(TARGET_MICROS);
         let was_limited = self.round.was_limited(now);
-        // A wrong suspicion raises the latency, which raises the suspicion again. So it may postpone only one round.
-        let is_opening = now - length < window.baseline.opens_until;
+        // A database that keeps stalling can be overloaded too. So a stall may postpone only one round.
         let has_stalled = self.overload.is_none() && window.baseline.has_stalled_since(now - length);
-        let is_outdated = !self.is_read && (is_opening || has_stalled) && !self.round.is_postponed;
+        let is_outdated = !self.is_read && has_stalled && !self.round.is_postponed;
         let is_too_long = length > MAX_ROUND_PERIODS * self.permits.period(self.is_read, window);
         if was_limited && !is_too_long && !is_outdated {
             let is_burst = self.round.has_caught_up(self.waiting(), window.baseline.waiting_rows());
@@ -478,7 +476,7 @@ impl<T> Queue<T> {
 
     #[inline]
     fn has_room(&self, now: Micros, window: &Window) -> bool {
-        self.permits.has_room(now, self.is_read, self.blocks_mailbox && self.overload.is_none(), window)
+        self.permits.has_room(now, self.is_read, self.overload.is_some(), window)
     }
 
     #[inline]

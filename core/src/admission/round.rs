@@ -40,7 +40,7 @@ pub(super) struct Round {
     behind: usize,
     /// The deadline of its latest waiter, and the messages behind that one, if there were any.
     mailbox: Option<(Deadline, usize)>,
-    /// The previous round would have counted, but it included a stall, or a suspicion was opening the window.
+    /// The previous round would have counted, but it included a stall.
     pub(super) is_postponed: bool,
 }
 

@@ -757,12 +757,11 @@ fn flood_of_a_hot_grain_is_shed() {
 
 /// After 6 s, the backend has only two fifths of the capacity that the calls need.
 #[test]
-fn suspicion_that_keeps_rising_does_not_prevent_shedding() {
+fn loss_of_capacity_causes_shedding() {
     let mut controller = Controller::default();
     let mut in_flight = VecDeque::new();
     let mut free_at = 0;
     for now in (0..16_000).step_by(4) {
-        controller.window.baseline.opens_until = Micros::MAX;
         while let Some((_, grant)) = in_flight.pop_front_if(|(end, _)| *end <= now) {
             controller.finish(at(now), grant, ONE_ROW);
         }
@@ -1053,10 +1052,26 @@ fn one_fast_batch_does_not_show_that_the_queue_has_ended() {
 fn stuck_method_does_not_fill_the_window() {
     let mut controller = Controller::default();
     fill(&mut controller, 0, &call("stuck", 0));
-    let [grant] = fill(&mut controller, 600, &call("add", 600))[..] else { panic!("the window is not full") };
+    let backlog = work("remind", Class::Background);
+    let [grant] = fill(&mut controller, 600, &backlog)[..] else { panic!("the window is not full") };
     controller.finish(at(601), grant, ONE_ROW);
     controller.tick(at(601), Duration::ZERO);
-    assert!(fill(&mut controller, 601, &call("add", 601)).len() >= 16);
+    assert!(fill(&mut controller, 601, &backlog).len() >= 16);
+}
+
+#[test]
+fn calls_get_their_first_permits_beside_a_full_window() {
+    let mut controller = Controller::default();
+    assert_eq!(fill(&mut controller, 0, &call("flood", 0)).len(), 16);
+    assert_eq!(fill(&mut controller, 0, &call("add", 0)).len(), 16);
+}
+
+#[test]
+fn flood_of_many_methods_stays_near_the_window() {
+    let mut controller = Controller::default();
+    let of_method = |method: u64| Work { id: MethodId::new(method << 32), ..call("add", 0) };
+    let permits: usize = (0..100).map(|method| fill(&mut controller, 0, &of_method(method)).len()).sum();
+    assert_eq!(permits, 16 + 128 + 91, "the window, its reserve, and one for each further method");
 }
 
 #[test]

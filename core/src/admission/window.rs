@@ -20,6 +20,9 @@ const MAX_TARGET: Micros = 2_500_000;
 /// The rows of an idle member, and the permits of an idle queue.
 pub(super) const FLOOR: u32 = 16;
 
+/// The rows by which the first permits of calls may exceed the window. It bounds a flood of many methods.
+const RESERVE: u32 = 8 * FLOOR;
+
 /// The time over which the rows of calls are compared with those of background work.
 const SHARE_PERIOD: Micros = 1_000_000;
 
@@ -61,13 +64,23 @@ impl Window {
 
     #[inline]
     pub(super) fn has_room(&self, now: Micros, class: Class) -> bool {
-        let held = (self.calls.rows + self.activations.rows + self.background.rows) as f32;
+        let held = self.held_rows();
         let is_within_share = || {
             let period = self.background_target();
             self.background.rows < self.share_of_background()
                 || held < floor_for(period) + self.for_background.returned_in(now, period)
         };
         held < self.size(now) && (class != Class::Background || is_within_share())
+    }
+
+    #[inline]
+    pub(super) fn has_reserve(&self, now: Micros) -> bool {
+        self.held_rows() < self.size(now) + RESERVE as f32
+    }
+
+    #[inline]
+    const fn held_rows(&self) -> f32 {
+        (self.calls.rows + self.activations.rows + self.background.rows) as f32
     }
 
     /// The rows that background work may hold above its target, if the window has room. It may hold as many as calls

@@ -154,3 +154,15 @@ fn calls_that_wait_for_slow_commits_do_not_end_a_suspicion() {
 fn burst_of_another_method_does_not_end_a_suspicion() {
     run_seeds(2_004_827..2_004_828);
 }
+
+#[test]
+#[ignore = "long"]
+fn burst_gets_permits_while_a_flood_fills_the_window() {
+    run_seeds(979_862..979_863);
+}
+
+#[test]
+#[ignore = "long"]
+fn atomic_calls_with_slow_queries_shed_no_other_method() {
+    run_seeds(970_966..970_967);
+}

@@ -127,7 +127,8 @@ async fn prepare(context: &ClusterContext, senders: &[Sender]) {
             names.extend(names.clone().into_iter().map(|name| name + "+"));
         }
         let activate = |name: String| async move { form.prepare(context, &name).await.unwrap() };
-        stream::iter(names).for_each_concurrent(32, activate).await;
+        let concurrency = if matches!(form, Form::Hit(Lazy::Sender) | Form::Miss(Lazy::Sender)) { 4 } else { 32 };
+        stream::iter(names).for_each_concurrent(concurrency, activate).await;
     }
 }
 
