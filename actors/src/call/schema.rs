@@ -16,6 +16,10 @@ pub(crate) mod inspection {
     include!("../../generated/inspection.rs");
 }
 
+pub(crate) mod join {
+    include!("../../generated/join.rs");
+}
+
 pub(crate) mod links {
     include!("../../generated/links.rs");
 }

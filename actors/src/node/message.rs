@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use gristmill_core::alarm::{SetTimer, TimerEpoch};
 use gristmill_core::gossip::{GossipKey, GossipValue, SetRefusal};
-use gristmill_core::membership::{Explanation, JoinError};
+use gristmill_core::membership::{ContactFailure, Explanation, JoinAnswer, JoinError};
 use gristmill_core::placement::moves::FetchReply;
 use gristmill_core::placement::pid_cache::LookupId;
 use gristmill_core::placement::{Confirmation, DeactivationReason, Location, Rendezvous, Unresolved};
@@ -43,6 +43,13 @@ pub(crate) enum MemberListMessage {
     /// Contact these addresses, which no member advertises. A different member may answer each time, as behind a
     /// Kubernetes Service.
     Revisit(Vec<Address>),
+    /// The outcome of a join request.
+    JoinAnswered {
+        address: Address,
+        answer: Result<JoinAnswer, ContactFailure>,
+        /// The answer comes from the member that has formed its cluster.
+        is_founder: bool,
+    },
     /// A seed accepts connections, but does not answer in time.
     Busy,
     /// The result of a membership effect.

@@ -6,6 +6,7 @@
 
 mod actor;
 mod follower;
+mod join_request;
 mod offers;
 mod proxy;
 mod publish;

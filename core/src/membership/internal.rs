@@ -5,6 +5,7 @@
 
 use gristmill_messages::MemberId;
 
+pub use super::join::strangers::Origin;
 use super::protocol::event::Event;
 use super::protocol::message::{Effect, Input};
 use super::witness::{Operation, OperationOutcome};
@@ -32,6 +33,9 @@ pub enum InternalEffect {
     /// Read or write the roster of the witness, and report [`InternalInput::OperationCompleted`]. Only a node that
     /// hosts [`witness::KIND`](super::witness::KIND) requests this, before all other effects of an input.
     StartOperation(Operation),
+    /// Discard all activations before the renewed [lease](super::Membership::lease) takes effect. Another cluster may
+    /// have run their grains while this node stalled.
+    DiscardActivations,
 }
 
 /// Any event of the membership machine.

@@ -20,6 +20,7 @@ impl Simulation {
         match effect {
             // Only the processes of `simulation::witness` use the witness.
             InternalEffect::StartOperation(_) => {}
+            InternalEffect::DiscardActivations => self.discard(id),
             InternalEffect::Public(Effect::Send { to, message, .. }) => self.send(id, to, message),
             InternalEffect::Public(Effect::SetTimer(timer)) => {
                 let at = self.now + clock.real(timer.after);

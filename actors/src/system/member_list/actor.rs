@@ -1,11 +1,12 @@
+mod joins;
+
 use std::sync::Arc;
 
 use fnv::FnvHashMap;
 use gristmill_core::membership::internal::{InternalEffect, InternalEvent, InternalInput, MembershipOut};
 use gristmill_core::membership::witness::Operation;
 use gristmill_core::membership::{
-    Config, ContactFailure, Effect, Event, Input, JoinAnswer, Membership, Message, Phase, Quarantine, Record,
-    SendFailure,
+    Config, Effect, Event, Input, Membership, Message, Phase, Quarantine, Record, SendFailure,
 };
 use gristmill_core::ownership::DiscardScope;
 use gristmill_core::topology::TopologyUpdated;
@@ -28,13 +29,11 @@ use crate::runtime::hash::HashSet;
 use crate::runtime::tasks::{Tasks, spawn_boxed};
 use crate::runtime::timer::Timer;
 use crate::system::links::{LinksRequest, answer_survey};
+use crate::system::member_list::join_request::Response;
 use crate::system::member_list::proxy::{OfferAnswer, ProxyOffer, ProxyOfferResponse, RosterRequest, RosterResponse};
 use crate::system::member_list::publish::publish;
 use crate::system::member_list::witness::RosterStore;
 use crate::telemetry::event::{ClusterEvent, FenceReason};
-
-/// The most addresses with a rejected handshake that a member remembers. It then warns of each again.
-const MAX_REJECTING_ADDRESSES: usize = 1_024;
 
 /// Owns the membership table of a member and publishes its topology.
 pub(crate) struct MemberListActor;
@@ -46,8 +45,8 @@ pub(crate) struct MemberListState {
     joins: FnvHashMap<RequestId, PeerRequest>,
     /// The addresses to which a join request is in flight.
     pending_joins: HashSet<Address>,
-    /// The addresses whose rejection has been logged.
-    rejecting: HashSet<Address>,
+    /// The addresses that this node has warned of, because another cluster runs there.
+    foreign_addresses: HashSet<Address>,
     started_at: Instant,
     joined: Option<oneshot::Sender<Result<(), NotJoined>>>,
     departed: Option<oneshot::Sender<()>>,
@@ -83,7 +82,7 @@ impl Actor for MemberListActor {
             out: Outbox::new(),
             joins: FnvHashMap::default(),
             pending_joins: HashSet::default(),
-            rejecting: HashSet::default(),
+            foreign_addresses: HashSet::default(),
             started_at: Instant::now(),
             joined: None,
             departed: None,
@@ -112,14 +111,9 @@ impl Actor for MemberListActor {
             MemberListMessage::Discovered(addresses) => state.step(&myself, Input::Discovered { addresses }),
             MemberListMessage::Revisit(addresses) => state.revisit(&myself, addresses),
             MemberListMessage::Busy => state.membership.seed_is_busy(state.node.clock.now()),
-            MemberListMessage::Membership(input) => {
-                if let Input::JoinAnswered { address, answer } = &input {
-                    state.pending_joins.remove(address);
-                    if let Err(ContactFailure::Refused(reason)) = answer {
-                        state.warn_of_rejection(address, reason);
-                    }
-                }
-                state.step(&myself, input);
+            MemberListMessage::Membership(input) => state.step(&myself, input),
+            MemberListMessage::JoinAnswered { address, answer, is_founder } => {
+                state.join_answered(&myself, address, answer, is_founder);
             }
             MemberListMessage::Witness(outcome) => {
                 state.step(&myself, InternalInput::OperationCompleted(outcome));
@@ -206,19 +200,6 @@ impl MemberListState {
             let outcome = witness.perform(operation).await;
             request.answer(&RosterResponse::of(outcome));
         });
-    }
-
-    fn receive_join(&mut self, myself: &ActorRef<MemberListMessage>, request: PeerRequest) {
-        let joiner = request.decode::<wire::JoinRequest>().ok().and_then(|join| Record::try_from(join).ok());
-        // A node may request a join only for itself.
-        match joiner.filter(|joiner| joiner.id() == request.from) {
-            Some(joiner) => {
-                let id = self.node.request_id();
-                self.joins.insert(id, request);
-                self.step(myself, Input::JoinRequested { request: id, joiner });
-            }
-            None => refuse_unknown(&self.node, request),
-        }
     }
 
     fn receive_message(&mut self, myself: &ActorRef<MemberListMessage>, request: PeerRequest) {
@@ -337,10 +318,15 @@ impl MemberListState {
     fn perform(&mut self, myself: &ActorRef<MemberListMessage>, effect: InternalEffect) {
         match effect {
             InternalEffect::StartOperation(operation) => self.start_operation(myself, operation),
+            InternalEffect::DiscardActivations => {
+                if let Some(parts) = self.node.parts() {
+                    parts.directory.discard(&self.node, DiscardScope::All);
+                }
+            }
             InternalEffect::Public(Effect::Join { address, joiner }) => self.request_join(myself, address, joiner),
             InternalEffect::Public(Effect::AnswerJoin { request, answer }) => {
                 if let Some(request) = self.joins.remove(&request) {
-                    request.answer(&wire::JoinResponse::from(&answer));
+                    request.answer(&Response::new(&answer, self.membership.is_founder()));
                 }
             }
             InternalEffect::Public(Effect::Send { to, address, message }) => self.send(myself, to, address, message),
@@ -362,64 +348,6 @@ impl MemberListState {
         // The previous operation has ended; this frees its task.
         self.operation = Tasks::default();
         self.operation.spawn("witness operation", performed, myself, MemberListMessage::Panicked);
-    }
-
-    /// Searches for other parts of the cluster at these addresses.
-    fn revisit(&mut self, myself: &ActorRef<MemberListMessage>, addresses: Vec<Address>) {
-        let may_be_evicted = self.membership.lease().is_some_and(|until| until <= self.node.clock.now());
-        if self.witness.is_some() || may_be_evicted {
-            return;
-        }
-        for address in addresses {
-            let joiner = self.membership.me().clone();
-            self.request_join(myself, address, joiner);
-        }
-    }
-
-    fn request_join(&mut self, myself: &ActorRef<MemberListMessage>, address: Address, joiner: Record) {
-        // A busy member responds late, and a second request would only add to its load.
-        if self.pending_joins.contains(&address) {
-            return;
-        }
-        self.pending_joins.insert(address.clone());
-
-        let node = Arc::clone(&self.node);
-        let myself = myself.clone();
-        let timing = &node.config.timing.membership;
-        let joins = node.view.load().topology().members().is_empty();
-        // While this node is joining, each request has a longer timeout than the last, because a seed that many
-        // nodes contact needs that long to respond.
-        let request_timeout =
-            if joins { self.started_at.elapsed().max(timing.join_timeout / 2) } else { timing.join_retry_max };
-        let sent_at = Instant::now();
-        // By this time, connecting to an unreachable host would have failed.
-        let late = timing.join_timeout * 2 / 3;
-
-        spawn_boxed(async move {
-            let answer = {
-                let mut asked = std::pin::pin!(join(&node, &address, &joiner, sent_at + request_timeout));
-                loop {
-                    match timeout(late, &mut asked).await {
-                        Ok(answer) => break answer,
-                        Err(_) => drop(myself.cast(MemberListMessage::Busy)),
-                    }
-                }
-            };
-            if joins && answer.is_err() && sent_at.elapsed() > late / 2 && is_listening(&node, &address).await {
-                drop(myself.cast(MemberListMessage::Busy));
-            }
-            drop(myself.cast(MemberListMessage::Membership(Input::JoinAnswered { address, answer })));
-        });
-    }
-
-    /// A start that fails has the reason in its error instead. After one that succeeds, that seed is asked again.
-    fn warn_of_rejection(&mut self, address: &Address, reason: &str) {
-        if self.rejecting.len() >= MAX_REJECTING_ADDRESSES {
-            self.rejecting.clear();
-        }
-        if self.membership.phase() == Phase::Up && self.rejecting.insert(address.clone()) {
-            logging::warn!(%address, reason, "ignoring a node that rejects this one; check the seeds if they list it");
-        }
     }
 
     fn send(&self, myself: &ActorRef<MemberListMessage>, to: MemberId, address: Address, message: Message) {
@@ -577,31 +505,6 @@ fn forget_later(node: &Arc<Node>, member: MemberId) {
             node.peers.forget(member, "it has left");
         }
     });
-}
-
-/// Whether a process accepts connections at the address. If so, a missing response means that it is busy.
-async fn is_listening(node: &Node, address: &Address) -> bool {
-    let connecting = node.peers.network().connect(address.as_str());
-    matches!(timeout(node.config.timing.membership.join_retry_max, connecting).await, Ok(Ok(_)))
-}
-
-async fn join(
-    node: &Node,
-    address: &Address,
-    joiner: &Record,
-    deadline: Instant,
-) -> Result<JoinAnswer, ContactFailure> {
-    let request = wire::JoinRequest::from(joiner);
-    let asked = node.peers.contact::<_, wire::JoinResponse>(address, &request, SystemActor::MemberList, deadline);
-    let (_, response) = asked.await.map_err(|error| match error {
-        ContactError::Refused(reason) | ContactError::Blocked(reason) => ContactFailure::Refused(reason),
-        ContactError::Itself => ContactFailure::Itself,
-        ContactError::NotListening(reason) => ContactFailure::Absent(reason),
-        error => ContactFailure::Unreachable(error.to_string()),
-    })?;
-    response
-        .try_into()
-        .map_err(|error: gristmill_core::membership::WireError| ContactFailure::Unreachable(error.to_string()))
 }
 
 /// Converts a failed send or dial into a membership input.

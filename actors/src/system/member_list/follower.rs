@@ -99,6 +99,7 @@ impl Actor for FollowerActor {
             // A client has no membership record, and does not probe members.
             MemberListMessage::Leave
             | MemberListMessage::Revisit(_)
+            | MemberListMessage::JoinAnswered { .. }
             | MemberListMessage::Busy
             | MemberListMessage::PeerDeparts(_)
             | MemberListMessage::Membership(_)

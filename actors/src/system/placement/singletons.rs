@@ -28,13 +28,27 @@ use crate::telemetry::unhandled::ErrorSource;
 /// How often the request is repeated for an active grain, because the announcement of its end may be lost.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The most of its warm-up for which a member that is alone delays its singletons.
+const MAX_WAIT_FOR_MEMBERS: Duration = Duration::from_secs(30);
+
 /// Runs until the node stops.
-pub(crate) async fn keep_singletons_active(node: Arc<Node>) {
+pub(crate) async fn keep_singletons_active(node: Arc<Node>, has_other_seeds: bool) {
+    if has_other_seeds && !node.config.witness && !node.config.warm_up.is_zero() {
+        node.departure.during(Activity::Serving, await_other_members(&node)).await;
+    }
     let keep_active = |(grain, ended): (&ClusterIdentity, _)| {
         Singleton { node: &node, grain: Arc::new(grain.clone()), ended }.keep_active()
     };
     let singletons: Vec<_> = node.singletons.iter().map(keep_active).collect();
     node.departure.during(Activity::Serving, join_all(singletons)).await;
+}
+
+/// A member that has reached none of its seeds may lack its network, as a pod does until its sidecar is up. Its
+/// singletons would then run a second time.
+async fn await_other_members(node: &Node) {
+    let mut topologies = node.view.changes();
+    let has_peer = |(): &()| node.view.load().topology().members().len() > 1;
+    drop(timeout(node.config.warm_up.min(MAX_WAIT_FOR_MEMBERS), topologies.wait_for(has_peer)).await);
 }
 
 struct Singleton<'a> {

@@ -1,13 +1,17 @@
-//! Late networks and foreign seeds, without a database. These tests start each member themselves.
+//! Late networks, foreign addresses and cold starts, mostly without a database. These tests start each member
+//! themselves.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use gristmill::storage::MemoryStorage;
 use gristmill::{
-    Cluster, ClusterActor, ClusterConfig, ClusterConfigBuilder, ClusterContext, JoinError, Kind, MemoryNetwork,
-    Network, Shutdown, StartError,
+    Call, Cluster, ClusterActor, ClusterConfig, ClusterConfigBuilder, ClusterContext, Downing, Grain, GrainContext,
+    GrainError, JoinError, Kind, MemoryNetwork, Network, OnEviction, Reply, Shutdown, StartError,
 };
 use gristmill_support::log::{capture_log, count_logged};
 use gristmill_transport::Listener;
@@ -18,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::harness::{MINUTE, SECOND};
 
 const ROOMS: usize = 60;
-const GRACE_PERIOD: Duration = Duration::from_secs(10);
+const WARM_UP: Duration = Duration::from_secs(10);
 
 type Member = (Cluster, ClusterContext);
 
@@ -32,6 +36,35 @@ impl Room {
     fn visit(&mut self) -> u32 {
         self.visits += 1;
         self.visits
+    }
+}
+
+/// A singleton that counts its activations.
+struct Leader(Arc<Leaders>);
+
+#[derive(Default)]
+struct Leaders {
+    now: AtomicUsize,
+    most: AtomicUsize,
+}
+
+impl Grain for Leader {
+    async fn receive(&mut self, _: Call<'_>, _: &GrainContext) -> Result<Reply, GrainError> {
+        Reply::empty()
+    }
+}
+
+impl Leader {
+    fn new(leaders: &Arc<Leaders>) -> Self {
+        let now = leaders.now.fetch_add(1, Ordering::Relaxed) + 1;
+        leaders.most.fetch_max(now, Ordering::Relaxed);
+        Self(Arc::clone(leaders))
+    }
+}
+
+impl Drop for Leader {
+    fn drop(&mut self) {
+        self.0.now.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -58,6 +91,7 @@ impl<N: Network> Network for LateNetwork<N> {
 #[derive(Default)]
 struct Site {
     network: MemoryNetwork,
+    leaders: Arc<Leaders>,
 }
 
 impl Site {
@@ -67,12 +101,14 @@ impl Site {
     }
 
     fn named(&self, cluster: &str, host: char, seeds: &str) -> ClusterConfigBuilder {
+        let leaders = Arc::clone(&self.leaders);
         ClusterConfig::builder(cluster)
             .network(Arc::new(self.network.host(&host.to_string())))
             .listen(format!("{host}:7"))
             .metrics(true)
             .seeds(seeds.chars().map(|seed| format!("{seed}:7")))
             .kind(Kind::of::<Room>().idle_after(None))
+            .kind(Kind::new("leader", move || Leader::new(&leaders)).singleton("main"))
     }
 
     fn late(&self, host: char, seeds: &str, delay: Duration) -> ClusterConfigBuilder {
@@ -151,12 +187,114 @@ async fn merge_counts_each_room_that_both_sides_have_run() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn late_member_with_a_warm_up_repeats_no_singleton() {
+    for seeds in ["dabc", "adbc", "abcd"] {
+        let site = Site::default();
+        let mut members = site.start_all("abc", "abc").await;
+        visit(&members[0]).await;
+        until(|| site.leaders.now.load(Ordering::Relaxed) == 1).await;
+
+        members.push(start(site.late('d', seeds, 5 * SECOND).warm_up(WARM_UP)).await);
+        assert_eq!(size(&members[3]), 1);
+        until(|| members.iter().all(|member| size(member) == 4)).await;
+        sleep(WARM_UP).await;
+        assert_eq!(visit(&members[3]).await, [2; ROOMS]);
+        assert_eq!([&site.leaders.now, &site.leaders.most].map(|count| count.load(Ordering::Relaxed)), [1, 1]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_singletons_of_a_lone_seed_wait_for_the_others() {
+    let cases = [("", WARM_UP, 0), ("a", WARM_UP, 0), ("abc", Duration::ZERO, 0), ("abc", WARM_UP, 10)];
+    for (seeds, warm_up, seconds) in cases.into_iter().chain([("abc", Duration::MAX, 30)]) {
+        let site = Site::default();
+        let member = start(site.config('a', seeds).warm_up(warm_up)).await;
+        let began = Instant::now();
+        assert_eq!(member.1.health(), Ok(()));
+        assert_eq!(visit(&member).await, [1; ROOMS]);
+        until(|| site.leaders.now.load(Ordering::Relaxed) == 1).await;
+        assert_eq!(began.elapsed().as_secs(), seconds, "{seeds:?}, {warm_up:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_that_start_together_have_no_warm_up() {
+    for (seeds, has_witness) in [("abcd", false), ("c", false), ("", true)] {
+        let site = Site::default();
+        let storage = MemoryStorage::new();
+        let config = |host| {
+            let config = site.config(host, seeds).warm_up(10 * MINUTE);
+            if has_witness { config.storage(storage.clone()).witness() } else { config }
+        };
+        let members = join_all("abcd".chars().map(|host| start(config(host)))).await;
+        until(|| members.iter().all(|(_, context)| context.health().is_ok())).await;
+
+        let later = join_all("ef".chars().map(|host| start(config(host)))).await;
+        sleep(WARM_UP).await;
+        assert!(later.iter().all(|(_, context)| context.health().is_err()), "they warm up");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_that_starts_with_a_restarting_seed_warms_up() {
+    let site = Site::default();
+    let mut members = site.start_all("abc", "a").await;
+    members.remove(0).0.shutdown(Shutdown::graceful(WARM_UP)).await.unwrap();
+
+    let new = join_all("ad".chars().map(|host| start(site.config(host, "a").warm_up(MINUTE)))).await;
+    sleep(WARM_UP).await;
+    assert!(new.iter().all(|member| size(member) == 4 && member.1.health().is_err()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn recycled_address_merges_no_clusters() {
+    capture_log();
+    // The seeds of the second cluster include the address, as a DNS name would, or do not.
+    for (staging_seeds, seeds) in [("abc", "xyc"), ("abc", "xy"), ("a", "x")] {
+        for delay in [Duration::ZERO, 30 * SECOND] {
+            let site = Site::default();
+            let mut staging = site.start_all("abc", staging_seeds).await;
+            let mut production = site.start_all("xy", seeds.trim_end_matches('c')).await;
+            staging.pop().unwrap().0.shutdown(Shutdown::immediate()).await.unwrap();
+            sleep(delay).await;
+
+            let warnings = count_logged("another cluster");
+            production.push(start(site.config('c', seeds)).await);
+            sleep(WARM_UP).await;
+            assert_eq!(Vec::from_iter(staging.iter().chain(&production).map(size)), [2, 2, 3, 3, 3]);
+            assert_eq!(count_logged("another cluster") - warnings, 2, "one for each member that asks");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn rejoin_through_a_recycled_address_merges_no_clusters() {
+    let site = Site::default();
+    let config = |host| site.config(host, "ab").on_eviction(OnEviction::Rejoin);
+    let mut staging = join_all("abcd".chars().map(|host| start(config(host)))).await;
+    let mut production = site.start_all("xy", "xy").await;
+    sleep(WARM_UP).await;
+    for other in ["a", "b", "c"] {
+        site.network.partition("d", other);
+    }
+    let evicted = staging[3].1.id();
+    until(|| size(&staging[0]) == 3).await;
+    staging.remove(2).0.shutdown(Shutdown::graceful(WARM_UP)).await.unwrap();
+    production.push(start(site.config('c', "xy")).await);
+
+    site.network.heal();
+    until(|| staging[2].1.id() != evicted && size(&staging[2]) >= 3).await;
+    sleep(WARM_UP).await;
+    assert_eq!(Vec::from_iter(staging.iter().chain(&production).map(size)), [3; 6]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn member_that_restarts_without_seeds_is_found() {
     // The first is the seed of the others, and the last is not.
     for (position, host) in [(0, 'a'), (2, 'c')] {
         let site = Site::default();
         let mut members = site.start_all("abc", "a").await;
-        members.remove(position).0.shutdown(Shutdown::graceful(GRACE_PERIOD)).await.unwrap();
+        members.remove(position).0.shutdown(Shutdown::graceful(WARM_UP)).await.unwrap();
         visit(&members[0]).await;
         sleep(30 * SECOND).await;
 
@@ -176,9 +314,9 @@ async fn seed_of_another_cluster_blocks_no_start() {
         let warnings = count_logged("check the seeds");
         let (cluster, context) = start(site.config(host, seeds)).await;
         assert_eq!(context.topology().members().len(), 4);
-        sleep(10 * SECOND).await;
+        sleep(WARM_UP).await;
         assert_eq!(count_logged("check the seeds") - warnings, 1);
-        cluster.shutdown(Shutdown::graceful(GRACE_PERIOD)).await.unwrap();
+        cluster.shutdown(Shutdown::graceful(WARM_UP)).await.unwrap();
     }
 }
 
@@ -191,4 +329,47 @@ async fn rejected_seed_forms_no_cluster() {
         let Some(StartError::Join(JoinError::Refused { address, .. })) = &error else { panic!("{seeds}: {error:?}") };
         assert_eq!(address.as_str(), "x:7");
     }
+}
+
+/// Each member has other seeds, so only the history of an address can relate two of them.
+#[tokio::test(start_paused = true)]
+#[ignore = "drill"]
+async fn restarts_split_no_cluster_whose_seeds_differ() {
+    for lists in
+        [["a", "a", "b"], ["", "a", "b"], ["az", "a", "a"], ["ab", "ab", "a"], ["abc", "a", "b"], ["a", "ab", "bc"]]
+    {
+        for restarted in ["a", "b", "c", "ab", "ac", "bc"] {
+            let site = Site::default();
+            let config = |host: char| site.config(host, lists[host as usize - 'a' as usize]);
+            let mut members = BTreeMap::new();
+            for host in "abc".chars() {
+                members.insert(host, start(config(host)).await);
+            }
+            sleep(WARM_UP).await;
+            for host in restarted.chars() {
+                members.remove(&host).unwrap().0.shutdown(Shutdown::graceful(WARM_UP)).await.unwrap();
+            }
+            println!("seeds {lists:?}, restart of {restarted}");
+            for host in restarted.chars() {
+                members.insert(host, start(config(host)).await);
+            }
+            until(|| members.values().all(|member| size(member) == 3)).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "drill"]
+async fn sides_that_have_forgotten_each_other_merge_again() {
+    let site = Site::default();
+    let mut members = Vec::new();
+    for (host, seeds) in [('a', ""), ('b', "a"), ('c', "b")] {
+        members.push(start(site.config(host, seeds).downing(Downing::Off)).await);
+    }
+    for other in ["a", "b"] {
+        site.network.partition("c", other);
+    }
+    sleep(3 * MINUTE).await;
+    site.network.heal();
+    until(|| members.iter().all(|member| size(member) == 3)).await;
 }

@@ -11,6 +11,7 @@ use crate::membership::context::broadcast_queue::{BroadcastQueue, UpdateKind};
 use crate::membership::context::{Phase, Task};
 use crate::membership::join::JoinProgress;
 use crate::membership::join::admission::Admission;
+use crate::membership::join::strangers::Origin;
 use crate::membership::protocol::event::{Event, Fence};
 use crate::membership::protocol::message::{Body, ContactFailure, Effect, JoinAnswer, ProbeSequence};
 use crate::membership::table::record::{Record, Stage, Verdict};
@@ -34,6 +35,9 @@ impl Membership {
 
         if answer == Err(ContactFailure::Itself) {
             self.joining.record_contact(address, self.cx.me());
+        }
+        if answer == Ok(JoinAnswer::NotReady) {
+            self.warm_up.note_starting(address);
         }
         if let Ok(JoinAnswer::Accepted { records }) = &answer {
             self.merge_table(address, records);
@@ -77,6 +81,7 @@ impl Membership {
     }
 
     fn complete_join(&mut self) {
+        self.is_founder = self.cx.table.live().all(|record| record.stage() < Stage::Up);
         self.joining.end(&mut self.cx);
         if !self.cx.is_witness_in_charge {
             self.partition.start(&mut self.cx);
@@ -97,8 +102,26 @@ impl Membership {
         self.cx.out.event(Event::Joined);
     }
 
+    /// What a join request to `receiver` has to include, so that an unrelated cluster can reject it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn origin(&self, receiver: &Address) -> Option<Origin> {
+        // The roster keeps other clusters out.
+        self.witnessed.is_none().then(|| self.joining.origin(receiver, &self.cx))?
+    }
+
+    /// Whether a join request comes from an unrelated cluster. The driver then rejects it, instead of passing it on.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_stranger(&self, sender: MemberId, origin: &Origin) -> bool {
+        self.witnessed.is_none() && !self.joining.is_related(sender, origin, &self.cx)
+    }
+
     pub(super) fn join_requested(&mut self, request: RequestId, joiner: &Record) {
         self.heard();
+        if joiner.stage() == Stage::Joining {
+            self.warm_up.note_starting(&joiner.member().address);
+        }
         if self.cx.phase == Phase::Joining && self.witnessed.is_none() {
             self.joining.asked_by(joiner, &mut self.cx);
         }

@@ -22,6 +22,9 @@ impl Membership {
             }
             Some(_) => false,
         };
-        self.has_merged |= is_merge && self.cx.may_run_grains();
+        if is_merge && self.cx.may_run_grains() {
+            self.has_merged = true;
+            self.is_founder = false;
+        }
     }
 }

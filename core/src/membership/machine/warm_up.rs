@@ -6,17 +6,23 @@
 //! The member keeps its id throughout. It is ready when it hosts all its kinds, and topics. The warm-up lasts longer
 //! while another member is suspected, because that one could not hand over its grains. A member that rejoins in the
 //! same process has no warm-up.
+//!
+//! A warm-up protects a cluster that is older than the process. So it ends if the *founder* accepts this member, and
+//! this member has seen the founder before that formed the cluster. Members that start together thus share the grains
+//! at once.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use gristmill_messages::MemberId;
 
 use super::Membership;
-use crate::member::{KindName, MemberStatus};
+use crate::member::{Address, KindName, Member, MemberStatus};
 use crate::membership::context::{Phase, Task};
 use crate::membership::table::record::Record;
+use crate::membership::witness::Roster;
 
 #[derive(Debug, Default)]
 pub(super) struct WarmUp {
@@ -25,6 +31,31 @@ pub(super) struct WarmUp {
     withheld: BTreeSet<KindName>,
     /// The members that are still up, but have begun their departure.
     departing: BTreeSet<MemberId>,
+    /// The addresses at which this node has found a process that was in no cluster.
+    starting: BTreeSet<Address>,
+    /// The nodes in the first roster that this node has read from the witness.
+    first_roster: Option<Vec<MemberId>>,
+}
+
+impl WarmUp {
+    /// The most addresses that are remembered as starting.
+    const MAX_STARTING: usize = 256;
+
+    pub(super) fn note_starting(&mut self, address: &Address) {
+        if !self.withheld.is_empty() && self.starting.len() < Self::MAX_STARTING {
+            self.starting.insert(address.clone());
+        }
+    }
+
+    pub(super) fn note_roster(&mut self, roster: &Roster) {
+        self.first_roster.get_or_insert_with(|| roster.members.iter().map(|entry| entry.id).collect());
+    }
+
+    /// Whether a member, which was reached at `address`, was not up yet when this node started.
+    fn has_seen_start_of(&self, member: &Member, address: &Address) -> bool {
+        let was_unlisted = self.first_roster.as_ref().is_some_and(|listed| !listed.contains(&member.id));
+        was_unlisted || self.starting.contains(address) || self.starting.contains(&member.address)
+    }
 }
 
 impl Membership {
@@ -35,11 +66,27 @@ impl Membership {
         let mut member = self.me().member().clone();
         Arc::make_mut(&mut member.kinds).retain(|kind| !withheld.contains(kind));
         self.cx.table.set_own_record(Record::new(member, self.me().incarnation(), self.me().stage()));
-        self.warm_up = WarmUp { duration, withheld, departing: BTreeSet::new() };
+        self.warm_up = WarmUp { duration, withheld, ..WarmUp::default() };
+    }
+
+    /// Whether this member has formed its cluster, and has not merged it with another one.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_founder(&self) -> bool {
+        self.is_founder
+    }
+
+    /// Reports that the next input is an acceptance from this [founder](Self::is_founder).
+    #[doc(hidden)]
+    pub fn note_founder(&mut self, address: &Address, founder: &Member) {
+        if self.warm_up.has_seen_start_of(founder, address) {
+            self.warm_up.duration = Duration::ZERO;
+            self.cx.timers.cancel(Task::WarmUp);
+        }
     }
 
     pub(super) fn begin_warm_up(&mut self) {
-        if !self.warm_up.withheld.is_empty() {
+        if !self.warm_up.withheld.is_empty() && !self.warm_up.duration.is_zero() {
             self.cx.timers.schedule(Task::WarmUp, self.cx.now + self.warm_up.duration);
         }
     }

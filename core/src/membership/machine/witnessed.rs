@@ -124,7 +124,11 @@ impl Membership {
 
     pub(super) fn apply_outcome(&mut self, outcome: OperationOutcome) {
         let Some(Witnessed { witness, .. }) = &mut self.witnessed else { return };
-        match witness.completed(outcome, &mut self.cx) {
+        let standing = witness.completed(outcome, &mut self.cx);
+        if standing.is_some() {
+            self.warm_up.note_roster(witness.roster());
+        }
+        match standing {
             Some(Standing::Unlisted) => {}
             Some(Standing::Listed { evicted }) => {
                 for (member, reason) in evicted {

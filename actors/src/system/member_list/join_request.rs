@@ -1,0 +1,129 @@
+//! Sends a join request. `proto/internal/join.proto` has the fields that were added to its released messages.
+
+use bytes::{Buf, BufMut, Bytes};
+use gristmill_core::Address;
+use gristmill_core::membership::internal::Origin;
+use gristmill_core::membership::{ContactFailure, JoinAnswer, Record, WireError};
+use gristmill_messages::MemberId;
+use gristmill_messages::membership::{JoinRequest, JoinResponse};
+use gristmill_messages::remote::SystemActor;
+use prost::encoding::{DecodeContext, WireType};
+use prost::{DecodeError, Message, Name};
+use tokio::time::Instant;
+
+use crate::call::schema::join::{self as schema, RequestExtension, ResponseExtension};
+use crate::node::Node;
+use crate::node::peers::ContactError;
+
+pub(super) type Request = Extended<JoinRequest, RequestExtension>;
+pub(super) type Response = Extended<JoinResponse, ResponseExtension>;
+
+const FIRST_TAG_OF_EXTENSIONS: u32 = 100;
+
+/// A message with further fields. A node that does not know them reads it as `M`.
+#[derive(Debug, Default)]
+pub(super) struct Extended<M, E> {
+    message: M,
+    extension: E,
+}
+
+impl Request {
+    pub(super) fn new(joiner: &Record, origin: Option<Origin>) -> Self {
+        Self { message: joiner.into(), extension: RequestExtension { origin: origin.map(encode_origin) } }
+    }
+
+    /// `None` if the record of the joiner is invalid.
+    pub(super) fn into_parts(self) -> Option<(Record, Option<Origin>)> {
+        Some((self.message.try_into().ok()?, self.extension.origin.map(decode_origin)))
+    }
+
+    /// Returns the answer, and whether it comes from the member that has formed its cluster.
+    pub(super) async fn send(
+        &self,
+        node: &Node,
+        address: &Address,
+        deadline: Instant,
+    ) -> Result<(JoinAnswer, bool), ContactFailure> {
+        let asked = node.peers.contact::<_, Response>(address, self, SystemActor::MemberList, deadline);
+        let (_, Response { message, extension }) = asked.await.map_err(|error| match error {
+            ContactError::Refused(reason) | ContactError::Blocked(reason) => ContactFailure::Refused(reason),
+            ContactError::Itself => ContactFailure::Itself,
+            ContactError::NotListening(reason) => ContactFailure::Absent(reason),
+            error => ContactFailure::Unreachable(error.to_string()),
+        })?;
+        let answer = message.try_into().map_err(|error: WireError| ContactFailure::Unreachable(error.to_string()))?;
+        Ok((answer, extension.is_founder))
+    }
+}
+
+impl Response {
+    pub(super) fn new(answer: &JoinAnswer, is_founder: bool) -> Self {
+        Self { message: answer.into(), extension: ResponseExtension { is_founder } }
+    }
+}
+
+impl<M: Name, E: Message> Name for Extended<M, E> {
+    const NAME: &'static str = M::NAME;
+    const PACKAGE: &'static str = M::PACKAGE;
+}
+
+impl<M: Message, E: Message> Message for Extended<M, E> {
+    fn encode_raw(&self, buffer: &mut impl BufMut) {
+        self.message.encode_raw(buffer);
+        self.extension.encode_raw(buffer);
+    }
+
+    fn merge_field(
+        &mut self,
+        tag: u32,
+        wire_type: WireType,
+        buffer: &mut impl Buf,
+        context: DecodeContext,
+    ) -> Result<(), DecodeError> {
+        if tag < FIRST_TAG_OF_EXTENSIONS {
+            self.message.merge_field(tag, wire_type, buffer, context)
+        } else {
+            self.extension.merge_field(tag, wire_type, buffer, context)
+        }
+    }
+
+    fn encoded_len(&self) -> usize {
+        self.message.encoded_len() + self.extension.encoded_len()
+    }
+
+    fn clear(&mut self) {
+        self.message.clear();
+        self.extension.clear();
+    }
+}
+
+fn encode_origin(Origin { former_member, is_seed, addresses }: Origin) -> schema::Origin {
+    schema::Origin {
+        former_member: former_member.map(|id| Bytes::copy_from_slice(&id.to_bytes())).unwrap_or_default(),
+        is_seed,
+        addresses: addresses.iter().map(|address| address.as_str().into()).collect(),
+    }
+}
+
+fn decode_origin(schema::Origin { former_member, is_seed, addresses }: schema::Origin) -> Origin {
+    let bits = former_member.as_ref().try_into().ok().map(u128::from_be_bytes);
+    let addresses = addresses.into_iter().map(Address::from).collect();
+    Origin { former_member: bits.map(MemberId::new), is_seed, addresses }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_and_extended_messages_read_each_other() {
+        let extended = Response::new(&JoinAnswer::NotReady, true);
+        let bytes = extended.encode_to_vec();
+        assert_eq!(JoinResponse::decode(&*bytes).unwrap(), extended.message);
+        assert!(Response::decode(&*bytes).unwrap().extension.is_founder);
+
+        let released = Response::decode(&*extended.message.encode_to_vec()).unwrap();
+        assert_eq!(released.message, extended.message);
+        assert!(!released.extension.is_founder);
+    }
+}

@@ -1,0 +1,79 @@
+//! Keeps two clusters apart that have the same name and secret, if one gets a former address of the other.
+//!
+//! Members contact the addresses of former members, and a node that rejoins does too. Such a request has the sender's
+//! [`Origin`], and the receiver accepts it only if they are related. Any other request goes to a seed at which the
+//! sender has never had a member, so it is trusted.
+//!
+//! A rejection cannot split a cluster whose nodes have the same seeds, because those relate them.
+
+use alloc::vec::Vec;
+
+use gristmill_messages::MemberId;
+
+use super::{Joining, members};
+use crate::member::Address;
+use crate::membership::context::{Context, Phase};
+use crate::membership::protocol::event::SeedFailure;
+
+/// A request lists at most this many seeds, and as many members.
+const MAX_ADDRESSES: usize = 32;
+
+/// What a join request to the address of a former member says about the cluster of its sender.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Origin {
+    /// The member that the sender has last known at that address. It may still run there.
+    pub former_member: Option<MemberId>,
+    /// That address is one of the sender's seeds.
+    pub is_seed: bool,
+    /// The sender's seeds and members.
+    pub addresses: Vec<Address>,
+}
+
+impl Joining {
+    /// `None` if the receiver is trusted.
+    pub(crate) fn origin(&self, receiver: &Address, cx: &Context) -> Option<Origin> {
+        let recorded = || cx.table.others().iter().find(|it| it.member().address == *receiver).map(|it| it.id());
+        let former_member = self.contacts.get(receiver).copied().flatten().or_else(recorded);
+        let is_seed = self.listed.contains(receiver);
+        let is_trusted =
+            if cx.phase == Phase::Joining { self.cut_off.is_none() } else { is_seed && former_member.is_none() };
+        (!is_trusted).then(|| {
+            // A member that is still listed at that address may have ended.
+            let members = member_addresses(cx).filter(|address| *address != receiver).take(MAX_ADDRESSES);
+            let own = &cx.table.me().member().address;
+            let addresses = self.seed_addresses().take(MAX_ADDRESSES).chain(members).chain([own]).cloned().collect();
+            Origin { former_member, is_seed, addresses }
+        })
+    }
+
+    /// Whether a request comes from this node's cluster, or from one that it should merge with.
+    pub(crate) fn is_related(&self, sender: MemberId, origin: &Origin, cx: &Context) -> bool {
+        let have_met = origin.former_member == Some(cx.me()) || cx.table.get(sender).is_some();
+        let known = || self.seed_addresses().chain(member_addresses(cx));
+        // This node's own address proves nothing, because the sender's list may be outdated.
+        let own = &cx.table.me().member().address;
+        let share_an_address = known().any(|address| address != own && origin.addresses.contains(address));
+        let is_restarted_seed = origin.is_seed && !self.has_running_seed(cx);
+        let is_alone_without_seeds = known().next().is_none();
+        have_met || share_an_address || is_restarted_seed || is_alone_without_seeds
+    }
+
+    /// Whether another seed of this node runs, or may run.
+    fn has_running_seed(&self, cx: &Context) -> bool {
+        if cx.phase == Phase::Joining {
+            let is_down = |answer: &_| matches!(answer, Err(SeedFailure::Absent(_) | SeedFailure::Unreachable(_)));
+            return self.seeds.iter().any(|(_, answer)| !is_down(answer));
+        }
+        let is_found = |id| self.contacts.values().any(|found| *found == Some(id));
+        members(cx).any(|record| self.listed.contains(&record.member().address) || is_found(record.id()))
+    }
+
+    /// During a rejoin, they include the addresses of the former members.
+    fn seed_addresses(&self) -> impl Iterator<Item = &Address> {
+        self.listed.iter().chain(self.seeds.iter().map(|(address, _)| address))
+    }
+}
+
+fn member_addresses(cx: &Context) -> impl Iterator<Item = &Address> {
+    members(cx).map(|record| &record.member().address)
+}
