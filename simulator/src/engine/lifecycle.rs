@@ -83,6 +83,7 @@ impl Simulation {
             clock,
         });
         self.history.lives.push(Life::default());
+        self.declare_memory(process);
         self.log(|all| format!("{} starts", all.name(process)));
         process
     }

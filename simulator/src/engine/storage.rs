@@ -3,7 +3,8 @@
 //! An activation loads its state at its first turn. Most turns only read it, because a write would reveal that it is
 //! stale. The turn that is running when an activation is told to stop may still write.
 //!
-//! In every sixth seed, the grains stand for memory that moves. A precaution spares them, and the same rules apply.
+//! In every third seed, the processes keep memory. In half of those, the grains stand for memory that moves. A
+//! precaution spares them, and the same rules apply.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,13 +60,22 @@ impl Simulation {
         self.backend.get_or_insert(Backend { storage: Storage::default(), rng, states: BTreeMap::new(), discards: 0 });
         let running: Vec<_> = self.running_processes().map(|(id, _)| id).collect();
         for id in running {
+            self.declare_memory(id);
             self.start_ownership(id);
+        }
+    }
+
+    /// Tells the membership what the ownership is told too. A node has one setting for both.
+    pub(super) fn declare_memory(&mut self, id: ProcessId) {
+        if self.backend.is_some() && self.view().keeps_memory() {
+            self.processes[id.0].node.machine_mut().keep_memory();
         }
     }
 
     /// Starts to acquire the ownership, if the process has just joined.
     pub(super) fn start_ownership(&mut self, id: ProcessId) {
         let poll_interval = self.poll_interval();
+        let keeps_memory = self.view().keeps_memory();
         let Some(backend) = &mut self.backend else { return };
         let process = &mut self.processes[id.0];
         if process.ownership_state.is_some() || process.node.machine().phase() != Phase::Up {
@@ -73,7 +83,6 @@ impl Simulation {
         }
 
         let allows_split_brain = self.config.membership.downing == Downing::Off;
-        let keeps_memory = self.config.seed % 3 == 2;
         let config = Config {
             cluster: "shop".into(),
             me: process.id,

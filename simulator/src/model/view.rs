@@ -39,6 +39,11 @@ impl<'a> ClusterView<'a> {
         self.processes.get(number).filter(|process| process.id == member).map(|_| ProcessId(number))
     }
 
+    /// Whether the grains have state that exists nowhere else, if there is a storage backend.
+    pub(crate) const fn keeps_memory(&self) -> bool {
+        self.config.seed % 3 == 2
+    }
+
     /// Whether a fault that permits split brain has started.
     pub(crate) fn is_split_brain_permitted(&self) -> bool {
         self.faults.iter().any(|(at, fault)| *at <= self.now && fault.permits_split_brain())

@@ -4,6 +4,9 @@ use gristmill_core::Timestamp;
 use gristmill_core::membership::{Config, Downing};
 use gristmill_testkit::simulation::{Bug, End, Simulation, SimulationConfig, Trial};
 
+/// In this seed, the members keep memory.
+const KEEPS_MEMORY: u64 = 2;
+
 /// Runs a schedule for eight seconds. Returns the simulation, or the rule that was violated.
 fn run(hosts: usize, downing: Downing, faults: &str, bug: Option<Bug>, seed: u64) -> Result<Simulation, &'static str> {
     let membership = Config { downing, ..Config::test() };
@@ -12,6 +15,10 @@ fn run(hosts: usize, downing: Downing, faults: &str, bug: Option<Bug>, seed: u64
     simulation.schedule(&format!("@0ms storage\n{faults}").parse().unwrap());
     simulation.run_until(Timestamp::from_millis(8000)).map_err(|violation| violation.rule)?;
     Ok(simulation)
+}
+
+fn has_fenced(simulation: &Simulation) -> bool {
+    simulation.history().lives.iter().any(|life| life.ended.is_some_and(|(_, end)| end == End::Fenced))
 }
 
 #[test]
@@ -63,6 +70,13 @@ fn stale_activations_are_discarded_after_any_takeover() {
         assert_eq!(Trial { downing, ..Trial::takeovers(seed, 4) }.run().violation, None, "seed {seed}, {downing:?}");
     }
     assert_eq!(Trial::takeovers(394, 5).run().violation, None, "a turn that outlasts a long stall writes");
+}
+
+#[test]
+fn replaced_member_that_keeps_memory_does_not_merge() {
+    let faults = "@1000ms stall n0 for 3000ms\n@1300ms restart n1";
+    let is_fenced = |seed| has_fenced(&run(1, Downing::KeepMajority, faults, None, seed).unwrap());
+    assert_eq!([is_fenced(0), is_fenced(KEEPS_MEMORY)], [false, true]);
 }
 
 #[test]
