@@ -4,3 +4,4 @@ pub(super) mod invariant;
 pub(super) mod staleness;
 mod values;
 pub(super) mod violation;
+pub(crate) mod witnessed;

@@ -8,6 +8,7 @@ mod messages;
 mod placement;
 mod step;
 mod storage;
+mod witness;
 
 use std::collections::BTreeMap;
 

@@ -81,6 +81,17 @@ impl Trial {
         Self { grains: true, ..Self::new(seed, takeovers(seed, most_hosts, &Self::timing())) }
     }
 
+    /// Like [`takeovers`](Self::takeovers), with the storage backend as the witness. The trial's `downing` must stay
+    /// [`Downing::KeepMajority`], as on real nodes.
+    #[must_use]
+    pub fn witnessed(seed: u64, most_hosts: usize) -> Self {
+        let mut trial = Self::takeovers(seed, most_hosts);
+        for (_, fault) in trial.schedule.0.iter_mut().filter(|(_, fault)| fault.kind == Kind::Storage) {
+            fault.amount = Fault::WITH_WITNESS;
+        }
+        trial
+    }
+
     fn new(seed: u64, (hosts, schedule): (usize, Schedule)) -> Self {
         Self { seed, hosts, schedule, bug: None, downing: Downing::KeepMajority, grains: false }
     }

@@ -18,8 +18,9 @@
 //! | A1 | no two members run the same identity; except after one was declared dead, or with islands | at every activation |
 //! | A2 | an identity that runs on a member, and stays with that owner, never waits for other members | at every request |
 //! | A3 | every call gets a reply within a bound after the last fault | at quiescence |
-//! | A4 | each activation of an identity has a greater epoch than all earlier ones; except with islands, after clock drift, or when no member was serving | at every activation |
+//! | A4 | each activation of an identity has a greater epoch than all earlier ones; except with islands, after clock drift, or when no member was serving | at every activation; with the witness, at its first reply |
 //! | S1 to S3 | an activation does not reply with outdated state: see [`staleness`](super::staleness) | at every turn, with a storage backend |
+//! | S4 to S6 | the witness prevents outdated replies and the loss of memory: see [`witnessed`](super::witnessed) | at every turn, discard and stop, with the witness |
 //! | machine | the state machines' own invariants | after every step in debug builds, otherwise sampled |
 //!
 //! An island is a separate cluster, formed by a seed node that starts while it cannot reach any member.
@@ -181,7 +182,9 @@ impl Checker {
         }
 
         let holds = |end| cluster.config.bug == Some(Bug::IgnoresLease) || process.clock.at(cluster.now) < end;
-        let begins = process.node.machine().lease().is_some_and(holds);
+        // A member that has drained removes itself from the roster. One that missed its farewell takes it for dead.
+        let has_drained = cluster.has_witness() && process.ownership_state.as_ref().is_some_and(|it| it.is_released);
+        let begins = !has_drained && process.node.machine().lease().is_some_and(holds);
         if process.runs && begins && !self.has_island && !self.has_split_brain && !cluster.may_miss_suspicion() {
             self.report(cluster.now, "P3", describe("can still start turns"));
         }
@@ -253,7 +256,11 @@ impl Checker {
 fn is_serving(cluster: &ClusterView<'_>, id: ProcessId) -> bool {
     let process = &cluster.processes[id.0];
     let ignores_fence = cluster.config.bug == Some(Bug::NeverFences);
-    process.runs && (ignores_fence || process.node.machine().phase() == Phase::Up)
+    let machine = process.node.machine();
+    // With the witness, a member that is cut off pauses instead of fencing itself.
+    let is_paused =
+        machine.is_witness_in_charge() && machine.lease().is_none_or(|end| end <= process.clock.at(cluster.now));
+    process.runs && !is_paused && (ignores_fence || machine.phase() == Phase::Up)
 }
 
 /// Whether `at` is longer ago than the minimum suspicion timeout plus two probe intervals.

@@ -6,11 +6,13 @@
 //! | S2 | while the writer is in its topology | if the writer has declared it dead, which it has yet to learn |
 //! | S3 | once the writer has stopped, and [`NOTICE_POLLS`] have passed without a stall, an outage or a conflict | if one of the two was declared dead, and neither has counted a conflict since a poll before the write |
 //!
-//! So a stale activation may reply while two clusters run, and shortly afterwards.
+//! So a stale activation may reply while two clusters run, and shortly afterwards. With the witness, the
+//! [stricter rule S4](super::witnessed) applies too.
 
 use gristmill_core::Timestamp;
 use gristmill_core::ownership::{CHALLENGE_POLLS, MAX_OWNERS};
 
+use super::witnessed::may_miss_write;
 use crate::model::fault::Kind;
 use crate::model::history::ProcessId;
 use crate::model::host::Host;
@@ -30,6 +32,10 @@ pub(crate) fn violated_rule(
     generation: u64,
     write: StateWrite,
 ) -> Option<&'static str> {
+    if !may_miss_write(cluster, id, write) {
+        return Some("S4");
+    }
+
     let process = &cluster.processes[id.0];
     let writer = &cluster.processes[write.by.0];
     let life = &cluster.history.lives[id.0];

@@ -2,6 +2,7 @@
 
 use gristmill_core::alarm::TimerEpoch;
 use gristmill_core::gossip::{Delta, DeltaAck, DeltaId};
+use gristmill_core::membership::witness::OperationOutcome;
 use gristmill_core::membership::{ContactFailure, JoinAnswer, Message, Record, SendFailure};
 use gristmill_core::ownership;
 use gristmill_core::placement::activations::Input;
@@ -33,6 +34,11 @@ pub(super) enum SimulationEvent {
     Storage {
         process: ProcessId,
         step: StorageStep,
+    },
+    /// An operation of the witness has ended.
+    Roster {
+        process: ProcessId,
+        outcome: OperationOutcome,
     },
     SendFailed {
         process: ProcessId,
@@ -70,6 +76,7 @@ impl SimulationEvent {
             | Self::Gossip { process, .. }
             | Self::Placement { process, .. }
             | Self::Storage { process, .. }
+            | Self::Roster { process, .. }
             | Self::SendFailed { process, .. }
             | Self::Reconnect { from: process, .. }
             | Self::Join { to: process, .. }

@@ -42,7 +42,12 @@ impl Simulation {
             }
             Kind::Stall if begins => state.stalled_until = state.stalled_until.max(self.now + fault.lasts),
             Kind::Stall | Kind::Outage => {}
-            Kind::Storage => self.start_storage(),
+            Kind::Storage => {
+                if fault.starts_witness() {
+                    self.start_witness();
+                }
+                self.start_storage();
+            }
             Kind::Drift => {
                 state.clock.set_rate(self.now, fault.amount);
                 if let Some(process) = state.process {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_core::membership::witness;
 use gristmill_core::membership::{Effect, Input, JoinAnswer, Phase, Record, Stage};
 use gristmill_core::{Address, Member, Outbox, Timestamp};
 use gristmill_messages::{Incarnation, MemberId};
@@ -64,8 +65,9 @@ impl Simulation {
     fn new_process(&mut self, host: Host) -> ProcessId {
         let process = ProcessId(self.processes.len());
         let id = MemberId::new(u128::from(self.rng.random::<u64>()) << 64 | process.0 as u128);
+        let kinds = ["grain"].into_iter().chain(self.view().has_witness().then_some(witness::KIND));
         let state = &mut self.hosts[host.0];
-        let member = Member::new(id, state.address.clone(), ["grain".into()]);
+        let member = Member::new(id, state.address.clone(), kinds.map(Into::into));
         let node = Node::new(&self.config.membership, member, self.rng.random(), self.config.bug);
         state.process = Some(process);
         state.crashed = false;
@@ -95,6 +97,8 @@ impl Simulation {
         let is_any_up = self.running().any(|(_, machine)| machine.phase() == Phase::Up);
         let state = &self.hosts[host.0];
         let input = match &state.cut_off {
+            // The roster replaces the seeds.
+            _ if self.view().has_witness() => Input::Start { seeds: Vec::new() },
             // If no member is left and a rejoin has already failed, an operator bootstraps the cluster.
             Some((was, members)) if is_any_up || !state.has_failed_to_join => {
                 let through = self.hosts.iter().map(|state| state.address.clone()).collect();
@@ -124,6 +128,9 @@ impl Simulation {
     /// Handles a stopped membership machine. The process restarts unless it left gracefully.
     pub(super) fn stopped(&mut self, id: ProcessId, end: End) {
         self.halt_placement(id, end);
+        if self.view().has_witness() {
+            self.stopped_with_witness(id, end);
+        }
         self.ended(id, end);
         let Process { host, id, .. } = self.processes[id.0];
         if end != End::Left {

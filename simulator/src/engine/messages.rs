@@ -18,8 +18,7 @@ impl Simulation {
     pub(super) fn perform(&mut self, id: ProcessId, effect: InternalEffect) {
         let Process { host: here, clock, .. } = self.processes[id.0];
         match effect {
-            // Only the processes of `simulation::witness` use the witness.
-            InternalEffect::StartOperation(_) => {}
+            InternalEffect::StartOperation(operation) => self.operate_on_roster(id, operation),
             InternalEffect::DiscardActivations => self.discard(id),
             InternalEffect::Public(Effect::Send { to, message, .. }) => self.send(id, to, message),
             InternalEffect::Public(Effect::SetTimer(timer)) => {

@@ -89,6 +89,7 @@ struct Grain {
     activation: ActivationId,
     identity: Arc<ClusterIdentity>,
     since: Timestamp,
+    unchecked_epoch: Option<ActivationEpoch>,
 }
 
 impl Workload {
@@ -314,6 +315,7 @@ impl Simulation {
                 Effect::Spawn(location, identity) => self.spawn(id, location, identity),
                 Effect::Answer(request, Ok(location)) => {
                     if self.run_turn(id, location.activation) {
+                        self.check_epoch(id, location.activation);
                         self.answered(request);
                     }
                 }
@@ -389,23 +391,43 @@ impl Simulation {
         self.log(|all| format!("{name} starts on {}", all.name(process)));
         self.open_state(process, activation, &name);
 
-        let mut is_late = false;
         let Workload { identities, counts, grains, .. } = &mut self.placement;
         if let Some(identity) = identities.iter_mut().find(|identity| identity.name == name) {
-            is_late = identity.epoch >= epoch;
-            identity.epoch = identity.epoch.max(epoch);
             counts.activations += 1;
             counts.moves += u64::from(identity.place.replace(process).is_some_and(|before| before != process));
         }
-        grains.push(Grain { process, activation, identity: Arc::clone(&name), since: self.now });
-        if is_late && !self.checker.may_regress_epoch(&self.view()) {
-            let what = format!("{name} starts on {} with an epoch that has not increased", self.name(process));
-            self.checker.report(self.now, "A4", what);
+        grains.push(Grain {
+            process,
+            activation,
+            identity: Arc::clone(&name),
+            since: self.now,
+            unchecked_epoch: Some(epoch),
+        });
+        // With the witness, an evicted member may stay paused for long. Its activations never get to use their epochs.
+        if !self.view().has_witness() {
+            self.check_epoch(process, activation);
         }
         if let Some(placement_state) = &mut self.processes[process.0].placement_state {
             placement_state.settled.push(name);
         }
         self.schedule_lifetime(process, activation);
+    }
+
+    /// Checks rule A4, once for each activation.
+    fn check_epoch(&mut self, process: ProcessId, activation: ActivationId) {
+        let Workload { identities, grains, .. } = &mut self.placement;
+        let is_it = |grain: &&mut Grain| (grain.process, grain.activation) == (process, activation);
+        let Some(grain) = grains.iter_mut().find(is_it) else { return };
+        let Some(epoch) = grain.unchecked_epoch.take() else { return };
+        let Some(identity) = identities.iter_mut().find(|identity| identity.name == grain.identity) else { return };
+        let is_late = identity.epoch >= epoch;
+        identity.epoch = identity.epoch.max(epoch);
+
+        let name = Arc::clone(&identity.name);
+        if is_late && !self.checker.may_regress_epoch(&self.view()) {
+            let what = format!("{name} starts on {} with an epoch that has not increased", self.name(process));
+            self.checker.report(self.now, "A4", what);
+        }
     }
 
     /// Draws when a grain activates or fails to, and whether it later panics or becomes idle.

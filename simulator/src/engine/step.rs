@@ -2,7 +2,7 @@
 
 use std::mem;
 
-use gristmill_core::membership::internal::InternalEvent;
+use gristmill_core::membership::internal::{InternalEvent, InternalInput};
 use gristmill_core::membership::{Event, Input, Phase};
 use gristmill_core::{MemberStatus, Outbox};
 
@@ -36,6 +36,9 @@ impl Simulation {
             SimulationEvent::Gossip { process, step } => self.gossip_step(process, step),
             SimulationEvent::Placement { process, step } => self.placement_step(process, step),
             SimulationEvent::Storage { process, step } => self.storage_step(process, step),
+            SimulationEvent::Roster { process, outcome } => {
+                self.feed(process, InternalInput::OperationCompleted(outcome))
+            }
             SimulationEvent::SendFailed { process, member, failure } => {
                 self.feed(process, Input::SendFailed { member, failure });
             }
@@ -79,10 +82,10 @@ impl Simulation {
         }
     }
 
-    pub(super) fn feed(&mut self, id: ProcessId, input: Input) {
+    pub(super) fn feed(&mut self, id: ProcessId, input: impl Into<InternalInput>) {
         let mut out = Outbox::new();
         let process = &mut self.processes[id.0];
-        process.node.handle(process.clock.at(self.now), input, &mut out);
+        process.node.handle(process.clock.at(self.now), input.into(), &mut out);
         let stopped = process.node.machine().phase() == Phase::Stopped;
         let digest = process.node.machine().digest().get();
         self.mix(id.0 as u64 ^ digest);

@@ -21,17 +21,25 @@ use rand::{RngExt, SeedableRng};
 use super::Simulation;
 use super::event::{SimulationEvent, StorageStep};
 use crate::check::staleness::violated_rule;
+use crate::check::witnessed::may_discard_memory;
 use crate::model::history::ProcessId;
 use crate::model::process::ownership::OwnershipState;
-use crate::model::storage::Storage;
+use crate::model::storage::{Storage, Turn};
 
 /// The storage backend, and what the activations have loaded from it.
 #[derive(Debug)]
 pub(super) struct Backend {
-    storage: Storage,
-    rng: Xoshiro256PlusPlus,
+    pub(super) storage: Storage,
+    pub(super) rng: Xoshiro256PlusPlus,
     states: BTreeMap<(ProcessId, ActivationId), GrainState>,
     discards: usize,
+}
+
+impl Backend {
+    /// The time until the result of an operation arrives.
+    pub(super) fn latency(&mut self) -> Duration {
+        self.rng.random_range(Duration::from_micros(200)..Duration::from_millis(10))
+    }
 }
 
 #[derive(Debug)]
@@ -140,11 +148,15 @@ impl Simulation {
         let topology = placement.rendezvous.topology();
         let mut out = Outbox::new();
         let is_isolated = process.node.machine().is_isolated();
-        let environment =
-            Environment { now, topology, may_be_dead, is_isolated, has_witness: false, has_no_orphans: false };
+        let has_witness = process.node.machine().is_witness_in_charge();
+        let environment = Environment { now, topology, may_be_dead, is_isolated, has_witness, has_no_orphans: false };
         state.handle(environment, input, &mut out);
 
         for effect in out.drain_effects() {
+            if effect == Effect::Discard(DiscardScope::All) && !may_discard_memory(&self.view(), id) {
+                let name = self.name(id);
+                self.checker.report(self.now, "S5", format!("{name} discards the memory that moves"));
+            }
             match effect {
                 Effect::Read => self.operate(id, |storage| Input::Read(storage.record.clone())),
                 Effect::Write(version, owners) => {
@@ -183,7 +195,7 @@ impl Simulation {
         let Some(state) = &mut self.processes[id.0].ownership_state else { return };
         state.operation += 1;
         let result = if reaches_storage { operation(&mut backend.storage) } else { Input::Failed };
-        let at = self.now + backend.rng.random_range(Duration::from_micros(200)..Duration::from_millis(10));
+        let at = self.now + backend.latency();
         let step = StorageStep::Done(state.operation, result);
         self.push(at, SimulationEvent::Storage { process: id, step });
     }
@@ -232,7 +244,7 @@ impl Simulation {
         let LoadedState { version, generation } = loaded.get_or_insert(stored);
 
         if reaches_storage && rng.random_ratio(1, if is_first { 2 } else { 32 }) {
-            let is_saved = storage.save(identity, version, id, self.now);
+            let is_saved = storage.save(identity, version, id, self.now, Turn::New);
             if !is_saved {
                 let stop = activations::Input::Deactivate(activation, DeactivationReason::Stopped);
                 self.schedule_placement(id, Duration::ZERO, stop);
@@ -267,7 +279,7 @@ impl Simulation {
             && reaches_storage
             && rng.random()
         {
-            storage.save(identity, version, id, self.now);
+            storage.save(identity, version, id, self.now, Turn::Last);
         }
     }
 
@@ -275,7 +287,7 @@ impl Simulation {
         self.config.membership.probe_interval / 2
     }
 
-    fn reaches_storage(&self, id: ProcessId) -> bool {
+    pub(super) fn reaches_storage(&self, id: ProcessId) -> bool {
         self.view().reaches_storage_since(self.processes[id.0].host) <= self.now
     }
 

@@ -44,6 +44,9 @@ pub enum Kind {
     /// A faulty network card: `amount` percent of the host's outgoing messages are lost.
     Bad,
     /// Not a fault: from now on, the members keep the state of their grains in one storage backend.
+    ///
+    /// With an `amount` of 1, all processes also restart, and use that backend as their witness. As on real nodes,
+    /// that requires [`Downing::KeepMajority`](gristmill_core::membership::Downing).
     Storage,
     /// These hosts cannot reach the storage backend.
     Outage,
@@ -88,9 +91,21 @@ pub struct Fault {
 }
 
 impl Fault {
+    /// The `amount` of [`Kind::Storage`] that makes the backend the witness. A new kind would break exhaustive matches.
+    pub(crate) const WITH_WITNESS: u32 = 1;
+
     /// Creates a fault on these hosts with this duration.
     pub fn new(kind: Kind, hosts: impl Into<Vec<Host>>, lasts: Duration) -> Self {
         Self { kind, hosts: hosts.into(), amount: 0, lasts }
+    }
+
+    pub(crate) fn starts_witness(&self) -> bool {
+        self.kind == Kind::Storage && self.amount == Self::WITH_WITNESS
+    }
+
+    /// Whether this is an outage of the storage backend that affects the host.
+    pub(crate) fn cuts_storage(&self, host: Host) -> bool {
+        self.kind == Kind::Outage && (self.hosts.is_empty() || self.hosts.contains(&host))
     }
 
     /// Whether this fault voids the protection against split brain, which assumes that processes do not stall, clocks

@@ -39,6 +39,11 @@ impl<'a> ClusterView<'a> {
         self.processes.get(number).filter(|process| process.id == member).map(|_| ProcessId(number))
     }
 
+    /// Whether the processes use the storage backend as their witness.
+    pub(crate) fn has_witness(&self) -> bool {
+        self.faults.iter().any(|(at, fault)| *at <= self.now && fault.starts_witness())
+    }
+
     /// Whether the grains have state that exists nowhere else, if there is a storage backend.
     pub(crate) const fn keeps_memory(&self) -> bool {
         self.config.seed % 3 == 2
@@ -70,9 +75,7 @@ impl<'a> ClusterView<'a> {
 
     /// The time at which the last outage of the storage backend that affects the host ends.
     pub(crate) fn reaches_storage_since(&self, host: Host) -> Timestamp {
-        let affects =
-            |fault: &Fault| fault.kind == Kind::Outage && (fault.hosts.is_empty() || fault.hosts.contains(&host));
-        let begun = self.faults.iter().filter(|(at, fault)| *at <= self.now && affects(fault));
+        let begun = self.faults.iter().filter(|(at, fault)| *at <= self.now && fault.cuts_storage(host));
         begun.map(|(at, fault)| *at + fault.lasts).max().unwrap_or_default()
     }
 

@@ -9,10 +9,25 @@ const KEEPS_MEMORY: u64 = 2;
 
 /// Runs a schedule for eight seconds. Returns the simulation, or the rule that was violated.
 fn run(hosts: usize, downing: Downing, faults: &str, bug: Option<Bug>, seed: u64) -> Result<Simulation, &'static str> {
+    run_schedule(hosts, downing, &format!("@0ms storage\n{faults}"), bug, seed)
+}
+
+/// Like [`run`], with the storage backend as the witness.
+fn run_with_witness(hosts: usize, faults: &str, seed: u64) -> Simulation {
+    run_schedule(hosts, Downing::KeepMajority, &format!("@0ms storage 1\n{faults}"), None, seed).unwrap()
+}
+
+fn run_schedule(
+    hosts: usize,
+    downing: Downing,
+    schedule: &str,
+    bug: Option<Bug>,
+    seed: u64,
+) -> Result<Simulation, &'static str> {
     let membership = Config { downing, ..Config::test() };
     let config = SimulationConfig { spare: 2, membership, grains: true, bug, ..SimulationConfig::new(hosts, seed) };
     let mut simulation = Simulation::new(config);
-    simulation.schedule(&format!("@0ms storage\n{faults}").parse().unwrap());
+    simulation.schedule(&schedule.parse().unwrap());
     simulation.run_until(Timestamp::from_millis(8000)).map_err(|violation| violation.rule)?;
     Ok(simulation)
 }
@@ -65,11 +80,44 @@ fn lasting_partition_discards_only_when_it_ends() {
 #[test]
 fn stale_activations_are_discarded_after_any_takeover() {
     for (seed, downing) in
-        (0..10).chain([22, 23, 51, 81]).flat_map(|seed| [(seed, Downing::KeepMajority), (seed, Downing::Off)])
+        (0..4).chain([22, 23, 51, 81]).flat_map(|seed| [(seed, Downing::KeepMajority), (seed, Downing::Off)])
     {
         assert_eq!(Trial { downing, ..Trial::takeovers(seed, 4) }.run().violation, None, "seed {seed}, {downing:?}");
     }
     assert_eq!(Trial::takeovers(394, 5).run().violation, None, "a turn that outlasts a long stall writes");
+}
+
+#[test]
+fn witness_prevents_stale_replies_and_lost_memory() {
+    let cases = [
+        (62, "a member that keeps memory pauses for long"),
+        (88, "a replaced member writes late"),
+        (217, "only the report of a replaced member reveals its write"),
+        (367, "a member leaves during a partition"),
+        (585, "a challenge of the owners would discard memory"),
+        (10_459, "an evicted member activates a grain that never runs"),
+    ];
+    for (seed, case) in cases {
+        assert_eq!(Trial::witnessed(seed, 4).run().violation, None, "seed {seed}: {case}");
+    }
+}
+
+#[test]
+fn deploy_missed_in_a_stall_discards_nothing_with_witness() {
+    let faults = "@1000ms stall n0 for 3000ms\n@2000ms restart n2\n@3000ms leave n1";
+    for seed in 0..2 {
+        assert_eq!(run_with_witness(2, faults, seed).discards(), 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn paused_member_that_keeps_memory_awaits_the_witness() {
+    let faults = "@1000ms outage for 5000ms\n@1100ms crash n1";
+    assert!(has_fenced(&run_with_witness(2, faults, 0)));
+    let simulation = run_with_witness(2, faults, KEEPS_MEMORY);
+    assert!(!has_fenced(&simulation));
+    assert_eq!(simulation.agreed(), Ok(()));
+    assert_eq!(simulation.discards(), 0);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gristmill_core::membership::internal::{InternalEffect, MembershipOut};
+use gristmill_core::membership::internal::{InternalEffect, InternalInput, MembershipOut};
 use gristmill_core::membership::{Body, Config, Effect, Event, Input, Membership, Message, Record, Stage};
 use gristmill_core::{Member, MemberStatus, Timestamp};
 use gristmill_messages::{Incarnation, MemberId};
@@ -52,12 +52,13 @@ impl Node {
         self.machine.records().map(view).collect()
     }
 
-    pub(crate) fn handle(&mut self, now: Timestamp, mut input: Input, out: &mut MembershipOut) {
-        if let Input::Received { message, .. } = &mut input {
+    pub(crate) fn handle(&mut self, now: Timestamp, mut input: InternalInput, out: &mut MembershipOut) {
+        let mut confirms = false;
+        if let InternalInput::Public(Input::Received { message, .. }) = &mut input {
             self.inject_into_message(message);
+            confirms = message.body == Body::Sync { complete: 0 };
         }
-        let confirms = matches!(&input, Input::Received { message, .. } if message.body == Body::Sync { complete: 0 });
-        self.machine.handle_internal(now, input.into(), out);
+        self.machine.handle_internal(now, input, out);
 
         let Some(bug) = self.bug else { return };
         match bug {

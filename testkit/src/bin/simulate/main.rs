@@ -19,6 +19,8 @@ simulate --scenario chaos|splits|deploys|overlaps|takeovers [--nodes N] [--seed 
     Runs random fault schedules on at most N nodes. chaos: any faults. splits: partitions, and no faults that permit
     split brain. deploys: grains, with members joining and leaving. overlaps: grains, with the faults of chaos.
     takeovers: grains with a storage backend, which a second cluster may come to use.
+simulate --scenario witnessed [--nodes N] [--seed N] [--trials N]
+    Like takeovers, with the storage backend as the witness.
 simulate --schedule FILE --nodes N --seed N [--grains] [--downing off]
     Replays a schedule, and prints what each node learned.
 simulate --scenario transactions [--seed N] [--trials N]
@@ -51,6 +53,8 @@ fn main() -> ExitCode {
         (None, "deploys") => Ok(campaign(&options, Trial::deploys)),
         (None, "overlaps") => Ok(campaign(&options, Trial::overlaps)),
         (None, "takeovers") => Ok(campaign(&options, Trial::takeovers)),
+        (None, "witnessed") if options.downing == Downing::Off => Err("the witness excludes --downing off".into()),
+        (None, "witnessed") => Ok(campaign(&options, Trial::witnessed)),
         (None, "transactions") => Ok(transactions(&options)),
         (None, "atomic") => Ok(atomic(&options)),
         (None, "witness") => Ok(witness(&options)),
