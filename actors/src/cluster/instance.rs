@@ -193,12 +193,12 @@ impl Instance {
         let discovered = addresses.await.map_err(|_| failed("provider", "it stopped unexpectedly"))?;
 
         let seeds = choose_seeds(&node, discovered, known).await?;
-        let has_other_seeds = seeds.iter().any(|seed| *seed != node.me.address);
         let join = async { parts.member_list.ask(|joined| MemberListMessage::Start { seeds, cut_off, joined }).await };
         let joined = Box::pin(join_with_proxy_offers(&node, join)).await?;
-        if let Err(error) = joined.ok_or_else(|| failed("member list", "it stopped unexpectedly"))? {
-            return Err(join_failed(&node, error).await);
-        }
+        let joined = match joined.ok_or_else(|| failed("member list", "it stopped unexpectedly"))? {
+            Ok(joined) => joined,
+            Err(error) => return Err(join_failed(&node, error).await),
+        };
 
         if node.role == Role::Member {
             let compare = compare_settings(Arc::clone(&node), shared_settings(&self.config));
@@ -207,7 +207,7 @@ impl Instance {
             self.start_hosting(root, parts).await?;
             directory.start_fetching(&node);
             if node.hosts() && !node.config.hosting.singletons.is_empty() {
-                let singletons = keep_singletons_active(Arc::clone(&node), has_other_seeds);
+                let singletons = keep_singletons_active(Arc::clone(&node), joined.has_other_seeds);
                 self.tasks.spawn("activation of singletons", singletons, &monitor, TaskFailure);
             }
         }

@@ -36,7 +36,7 @@ pub(crate) enum MemberListMessage {
         seeds: Vec<Address>,
         /// After a partition: this node's previous id, and the members that were settled at that time.
         cut_off: Option<(MemberId, Vec<MemberId>)>,
-        joined: oneshot::Sender<Result<(), NotJoined>>,
+        joined: oneshot::Sender<Result<Joined, NotJoined>>,
     },
     /// Addresses found by the discovery provider.
     Discovered(Vec<Address>),
@@ -47,8 +47,7 @@ pub(crate) enum MemberListMessage {
     JoinAnswered {
         address: Address,
         answer: Result<JoinAnswer, ContactFailure>,
-        /// The answer comes from the member that has formed its cluster.
-        is_founder: bool,
+        responder: Option<Responder>,
     },
     /// A seed accepts connections, but does not answer in time.
     Busy,
@@ -266,4 +265,19 @@ pub(crate) struct TopicStream {
 pub(crate) struct Published {
     pub(crate) name: Arc<str>,
     pub(crate) data: Bytes,
+}
+
+/// A node has joined or formed a cluster.
+#[derive(Debug, Default)]
+pub(crate) struct Joined {
+    /// It is a member without a witness, and its seeds list another node.
+    pub(crate) has_other_seeds: bool,
+}
+
+/// The node that has answered a join request.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Responder {
+    pub(crate) id: MemberId,
+    /// It has formed its cluster.
+    pub(crate) is_founder: bool,
 }

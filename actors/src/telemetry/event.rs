@@ -223,7 +223,7 @@ pub enum ClusterEvent {
         /// The reason for the deactivation.
         reason: DeactivationReason,
     },
-    /// This member has discarded its activations, because another cluster may have run the same grains and changed
+    /// This member has discarded its activations, because another cluster may have used its storage backend and changed
     /// their state. Their calls are retried on new activations, and `on_deactivate` does not run.
     #[non_exhaustive]
     ActivationsDiscarded {
@@ -345,7 +345,7 @@ impl ClusterEvent {
             Self::Fenced { member, reason } => warn!(%member, %reason, "this node was fenced; stopping its grains"),
             Self::IsolationEnded => info!("this node is no longer isolated"),
             Self::ActivationsDiscarded { activations } => {
-                warn!(activations, "discarding all activations: another cluster may have run the same grains")
+                warn!(activations, "discarding all activations: another cluster may have used the storage backend")
             }
             Self::OtherStorage { member } => {
                 error!(%member, "a member uses a different storage backend: grains that move there lose their state")

@@ -33,9 +33,6 @@ pub enum InternalEffect {
     /// Read or write the roster of the witness, and report [`InternalInput::OperationCompleted`]. Only a node that
     /// hosts [`witness::KIND`](super::witness::KIND) requests this, before all other effects of an input.
     StartOperation(Operation),
-    /// Discard all activations before the renewed [lease](super::Membership::lease) takes effect. Another cluster may
-    /// have run their grains while this node stalled.
-    DiscardActivations,
 }
 
 /// Any event of the membership machine.

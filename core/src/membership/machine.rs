@@ -100,8 +100,8 @@ impl Membership {
         for effect in internal.drain_effects() {
             match effect {
                 InternalEffect::Public(effect) => out.effect(effect),
-                // The public API has no witness, and keeps no memory.
-                InternalEffect::StartOperation(_) | InternalEffect::DiscardActivations => {}
+                // The public API has no witness.
+                InternalEffect::StartOperation(_) => {}
             }
         }
         for event in internal.drain_events() {
@@ -131,9 +131,6 @@ impl Membership {
         self.announce_due_kinds();
 
         self.request_operation(out);
-        if self.lease.take_outdated() {
-            out.effect(InternalEffect::DiscardActivations);
-        }
         self.flush(out);
         self.publish_topology(out);
         self.set_timer(out);
@@ -144,8 +141,8 @@ impl Membership {
     }
 
     /// Declares that grains of this node have state that exists nowhere else. While the witness is in charge, the node
-    /// then stays paused until it regains its lease or learns of its eviction. Otherwise, it stops or discards its
-    /// activations if a new cluster contacts it after a stall.
+    /// then stays paused until it regains its lease or learns of its eviction. Otherwise, it stops if a new cluster
+    /// contacts it after a stall.
     #[doc(hidden)]
     pub const fn keep_memory(&mut self) {
         self.cx.keeps_memory = true;

@@ -53,7 +53,7 @@ pub enum Cause {
     /// A turn has taken too long. A movable grain undoes that turn instead.
     #[error("the turn_timeout has expired")]
     TurnTimeout,
-    /// Another cluster may have run the same grain.
+    /// Another cluster may have used the storage backend.
     #[error("the activation was discarded")]
     Discarded,
     /// The user's code has killed a hosted actor.

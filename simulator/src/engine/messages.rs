@@ -19,7 +19,6 @@ impl Simulation {
         let Process { host: here, clock, .. } = self.processes[id.0];
         match effect {
             InternalEffect::StartOperation(operation) => self.operate_on_roster(id, operation),
-            InternalEffect::DiscardActivations => self.discard(id),
             InternalEffect::Public(Effect::Send { to, message, .. }) => self.send(id, to, message),
             InternalEffect::Public(Effect::SetTimer(timer)) => {
                 let at = self.now + clock.real(timer.after);

@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout};
 use crate::call::reserved::{WITNESS_KIND, is_marker};
 use crate::call::schema::ownership::{GenerationRequest, GenerationResponse};
 use crate::node::peers::ContactError;
-use crate::node::{Block, MemberInfo, MemberListMessage, Node, NotJoined, PeerRequest, refuse_unknown};
+use crate::node::{Block, Joined, MemberInfo, MemberListMessage, Node, NotJoined, PeerRequest, refuse_unknown};
 use crate::runtime::environment::random;
 use crate::runtime::hash::HashSet;
 use crate::runtime::tasks::{Tasks, spawn_boxed};
@@ -48,7 +48,7 @@ pub(crate) struct MemberListState {
     /// The addresses that this node has warned of, because another cluster runs there.
     foreign_addresses: HashSet<Address>,
     started_at: Instant,
-    joined: Option<oneshot::Sender<Result<(), NotJoined>>>,
+    joined: Option<oneshot::Sender<Result<Joined, NotJoined>>>,
     departed: Option<oneshot::Sender<()>>,
     timer: Timer,
     witness: Option<Arc<RosterStore>>,
@@ -112,8 +112,8 @@ impl Actor for MemberListActor {
             MemberListMessage::Revisit(addresses) => state.revisit(&myself, addresses),
             MemberListMessage::Busy => state.membership.seed_is_busy(state.node.clock.now()),
             MemberListMessage::Membership(input) => state.step(&myself, input),
-            MemberListMessage::JoinAnswered { address, answer, is_founder } => {
-                state.join_answered(&myself, address, answer, is_founder);
+            MemberListMessage::JoinAnswered { address, answer, responder } => {
+                state.join_answered(&myself, address, answer, responder);
             }
             MemberListMessage::Witness(outcome) => {
                 state.step(&myself, InternalInput::OperationCompleted(outcome));
@@ -265,7 +265,7 @@ impl MemberListState {
         if self.membership.phase() == Phase::Up
             && let Some(joined) = self.joined.take()
         {
-            drop(joined.send(Ok(())));
+            drop(joined.send(Ok(Joined { has_other_seeds: self.membership.has_other_seeds() })));
         }
     }
 
@@ -318,11 +318,6 @@ impl MemberListState {
     fn perform(&mut self, myself: &ActorRef<MemberListMessage>, effect: InternalEffect) {
         match effect {
             InternalEffect::StartOperation(operation) => self.start_operation(myself, operation),
-            InternalEffect::DiscardActivations => {
-                if let Some(parts) = self.node.parts() {
-                    parts.directory.discard(&self.node, DiscardScope::All);
-                }
-            }
             InternalEffect::Public(Effect::Join { address, joiner }) => self.request_join(myself, address, joiner),
             InternalEffect::Public(Effect::AnswerJoin { request, answer }) => {
                 if let Some(request) = self.joins.remove(&request) {

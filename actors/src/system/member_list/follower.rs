@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::node::peers::ContactError;
 use crate::node::{
-    MemberInfo, MemberListMessage, Node, NotJoined, TopologyAnswer, TopologyRequestError, refuse_unknown,
+    Joined, MemberInfo, MemberListMessage, Node, NotJoined, TopologyAnswer, TopologyRequestError, refuse_unknown,
 };
 use crate::runtime::environment::random_range;
 use crate::runtime::tasks::spawn_boxed;
@@ -39,7 +39,7 @@ pub(crate) struct FollowerState {
     answered_at: Instant,
     /// The hash of the last response, if it was an invalid topology.
     invalid: Option<TopologyHash>,
-    joined: Option<oneshot::Sender<Result<(), NotJoined>>>,
+    joined: Option<oneshot::Sender<Result<Joined, NotJoined>>>,
     join_deadline: Instant,
 }
 
@@ -181,7 +181,7 @@ impl FollowerState {
             publish(&self.node, updated);
         }
         if let Some(joined) = self.joined.take() {
-            drop(joined.send(Ok(())));
+            drop(joined.send(Ok(Joined::default())));
         }
         is_new
     }

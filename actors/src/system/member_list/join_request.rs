@@ -12,8 +12,8 @@ use prost::{DecodeError, Message, Name};
 use tokio::time::Instant;
 
 use crate::call::schema::join::{self as schema, RequestExtension, ResponseExtension};
-use crate::node::Node;
 use crate::node::peers::ContactError;
+use crate::node::{Node, Responder};
 
 pub(super) type Request = Extended<JoinRequest, RequestExtension>;
 pub(super) type Response = Extended<JoinResponse, ResponseExtension>;
@@ -37,22 +37,21 @@ impl Request {
         Some((self.message.try_into().ok()?, self.extension.origin.map(decode_origin)))
     }
 
-    /// Returns the answer, and whether it comes from the member that has formed its cluster.
     pub(super) async fn send(
         &self,
         node: &Node,
         address: &Address,
         deadline: Instant,
-    ) -> Result<(JoinAnswer, bool), ContactFailure> {
+    ) -> Result<(JoinAnswer, Responder), ContactFailure> {
         let asked = node.peers.contact::<_, Response>(address, self, SystemActor::MemberList, deadline);
-        let (_, Response { message, extension }) = asked.await.map_err(|error| match error {
+        let (id, Response { message, extension }) = asked.await.map_err(|error| match error {
             ContactError::Refused(reason) | ContactError::Blocked(reason) => ContactFailure::Refused(reason),
             ContactError::Itself => ContactFailure::Itself,
             ContactError::NotListening(reason) => ContactFailure::Absent(reason),
             error => ContactFailure::Unreachable(error.to_string()),
         })?;
         let answer = message.try_into().map_err(|error: WireError| ContactFailure::Unreachable(error.to_string()))?;
-        Ok((answer, extension.is_founder))
+        Ok((answer, Responder { id, is_founder: extension.is_founder }))
     }
 }
 

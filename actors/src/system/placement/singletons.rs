@@ -33,7 +33,7 @@ const MAX_WAIT_FOR_MEMBERS: Duration = Duration::from_secs(30);
 
 /// Runs until the node stops.
 pub(crate) async fn keep_singletons_active(node: Arc<Node>, has_other_seeds: bool) {
-    if has_other_seeds && !node.config.witness && !node.config.warm_up.is_zero() {
+    if has_other_seeds && !node.config.warm_up.is_zero() {
         node.departure.during(Activity::Serving, await_other_members(&node)).await;
     }
     let keep_active = |(grain, ended): (&ClusterIdentity, _)| {

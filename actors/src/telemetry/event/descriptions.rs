@@ -57,7 +57,7 @@ impl Events {
                 "grains that move lose their state",
             ),
             E::ActivationsDiscarded { .. } => {
-                let why = "another cluster may have run the same grains";
+                let why = "another cluster may have used the storage backend";
                 Note::new(Grains, Warning, "discarded its activations", why)
             }
             E::PartFailed { part, reason } => Note::new(Members, Error, "has failed", format!("{part}: {reason}")),

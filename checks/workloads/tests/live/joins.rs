@@ -373,3 +373,25 @@ async fn sides_that_have_forgotten_each_other_merge_again() {
     site.network.heal();
     until(|| members.iter().all(|member| size(member) == 3)).await;
 }
+
+/// After its drain, the seed also contacts the addresses of members that are no seeds.
+#[tokio::test(start_paused = true)]
+async fn seed_that_has_rejoined_accepts_a_member_that_was_cut_off() {
+    let site = Site::default();
+    let config = |host| site.config(host, "a").on_eviction(OnEviction::Rejoin);
+    let mut members = join_all("abc".chars().map(|host| start(config(host)))).await;
+    sleep(WARM_UP).await;
+    for other in ["a", "b", "d"] {
+        site.network.partition("c", other);
+    }
+    until(|| size(&members[0]) == 2).await;
+    members.push(start(config('d')).await);
+    members.remove(1).0.shutdown(Shutdown::graceful(WARM_UP)).await.unwrap();
+    let before = members[0].1.id();
+    members[0].1.operator("test").drain(before).await.unwrap();
+    until(|| members[0].1.id() != before && size(&members[0]) == 2).await;
+    sleep(WARM_UP).await;
+
+    site.network.heal();
+    until(|| members.iter().all(|member| size(member) == 3)).await;
+}

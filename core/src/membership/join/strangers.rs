@@ -14,6 +14,7 @@ use super::{Joining, members};
 use crate::member::Address;
 use crate::membership::context::{Context, Phase};
 use crate::membership::protocol::event::SeedFailure;
+use crate::membership::table::record::Record;
 
 /// A request lists at most this many seeds, and as many members.
 const MAX_ADDRESSES: usize = 32;
@@ -64,8 +65,10 @@ impl Joining {
             let is_down = |answer: &_| matches!(answer, Err(SeedFailure::Absent(_) | SeedFailure::Unreachable(_)));
             return self.seeds.iter().any(|(_, answer)| !is_down(answer));
         }
-        let is_found = |id| self.contacts.values().any(|found| *found == Some(id));
-        members(cx).any(|record| self.listed.contains(&record.member().address) || is_found(record.id()))
+        let runs_at = |record: &Record, seed: &Address| {
+            record.member().address == *seed || self.contacts.get(seed) == Some(&Some(record.id()))
+        };
+        members(cx).any(|record| self.listed.iter().any(|seed| runs_at(record, seed)))
     }
 
     /// During a rejoin, they include the addresses of the former members.

@@ -36,9 +36,6 @@ impl Membership {
         if answer == Err(ContactFailure::Itself) {
             self.joining.record_contact(address, self.cx.me());
         }
-        if answer == Ok(JoinAnswer::NotReady) {
-            self.warm_up.note_starting(address);
-        }
         if let Ok(JoinAnswer::Accepted { records }) = &answer {
             self.merge_table(address, records);
         }
@@ -110,6 +107,13 @@ impl Membership {
         self.witnessed.is_none().then(|| self.joining.origin(receiver, &self.cx))?
     }
 
+    /// Whether a seed of this node is not known to be the node itself.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_other_seeds(&self) -> bool {
+        self.witnessed.is_none() && self.joining.has_other_seeds(&self.cx)
+    }
+
     /// Whether a join request comes from an unrelated cluster. The driver then rejects it, instead of passing it on.
     #[doc(hidden)]
     #[must_use]
@@ -120,7 +124,7 @@ impl Membership {
     pub(super) fn join_requested(&mut self, request: RequestId, joiner: &Record) {
         self.heard();
         if joiner.stage() == Stage::Joining {
-            self.warm_up.note_starting(&joiner.member().address);
+            self.note_starting(joiner.id());
         }
         if self.cx.phase == Phase::Joining && self.witnessed.is_none() {
             self.joining.asked_by(joiner, &mut self.cx);

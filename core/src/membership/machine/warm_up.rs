@@ -19,7 +19,7 @@ use core::time::Duration;
 use gristmill_messages::MemberId;
 
 use super::Membership;
-use crate::member::{Address, KindName, Member, MemberStatus};
+use crate::member::{KindName, MemberStatus};
 use crate::membership::context::{Phase, Task};
 use crate::membership::table::record::Record;
 use crate::membership::witness::Roster;
@@ -31,30 +31,23 @@ pub(super) struct WarmUp {
     withheld: BTreeSet<KindName>,
     /// The members that are still up, but have begun their departure.
     departing: BTreeSet<MemberId>,
-    /// The addresses at which this node has found a process that was in no cluster.
-    starting: BTreeSet<Address>,
+    /// The nodes that this one has seen while they were in no cluster.
+    starting: BTreeSet<MemberId>,
     /// The nodes in the first roster that this node has read from the witness.
     first_roster: Option<Vec<MemberId>>,
 }
 
 impl WarmUp {
-    /// The most addresses that are remembered as starting.
+    /// The most nodes that are remembered as starting.
     const MAX_STARTING: usize = 256;
-
-    pub(super) fn note_starting(&mut self, address: &Address) {
-        if !self.withheld.is_empty() && self.starting.len() < Self::MAX_STARTING {
-            self.starting.insert(address.clone());
-        }
-    }
 
     pub(super) fn note_roster(&mut self, roster: &Roster) {
         self.first_roster.get_or_insert_with(|| roster.members.iter().map(|entry| entry.id).collect());
     }
 
-    /// Whether a member, which was reached at `address`, was not up yet when this node started.
-    fn has_seen_start_of(&self, member: &Member, address: &Address) -> bool {
-        let was_unlisted = self.first_roster.as_ref().is_some_and(|listed| !listed.contains(&member.id));
-        was_unlisted || self.starting.contains(address) || self.starting.contains(&member.address)
+    /// Whether a member was not up yet when this node started.
+    fn has_seen_start_of(&self, member: MemberId) -> bool {
+        self.starting.contains(&member) || self.first_roster.as_ref().is_some_and(|listed| !listed.contains(&member))
     }
 }
 
@@ -76,10 +69,19 @@ impl Membership {
         self.is_founder
     }
 
+    /// Reports that a node is in no cluster yet.
+    #[doc(hidden)]
+    pub fn note_starting(&mut self, node: MemberId) {
+        let WarmUp { withheld, starting, .. } = &mut self.warm_up;
+        if !withheld.is_empty() && starting.len() < WarmUp::MAX_STARTING {
+            starting.insert(node);
+        }
+    }
+
     /// Reports that the next input is an acceptance from this [founder](Self::is_founder).
     #[doc(hidden)]
-    pub fn note_founder(&mut self, address: &Address, founder: &Member) {
-        if self.warm_up.has_seen_start_of(founder, address) {
+    pub fn note_founder(&mut self, founder: MemberId) {
+        if self.warm_up.has_seen_start_of(founder) {
             self.warm_up.duration = Duration::ZERO;
             self.cx.timers.cancel(Task::WarmUp);
         }

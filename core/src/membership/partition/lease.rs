@@ -19,9 +19,9 @@
 //!   and the rest have had time to report its death. Until then it neither sends nor accepts join requests.
 //! - Members that have died meanwhile still count towards that majority, because they may have evicted this node first.
 //!   If too many have, it stops as if it were cut off. Those that have begun to leave do not count.
-//! - A majority may have been replaced too, by seeds that have formed a new cluster. A merge would bring its older
-//!   state back. So a node that [keeps memory](crate::membership::Membership::keep_memory) waits briefly for such a
-//!   cluster to contact it. If one does, the node stops if no member answers, and otherwise discards its activations.
+//! - A node that is a majority by itself may have been replaced too, by seeds that have formed a new cluster. If it
+//!   [keeps memory](crate::membership::Membership::keep_memory) and no member answers, it waits briefly, and stops if
+//!   such a cluster contacts it. A merge would bring its older state back, or cost that cluster its memory.
 //!
 //! If the lease expired longer ago than members remember the dead, the node omits its own record from all messages.
 //! Otherwise members that have forgotten its death would treat it as a new member, and its old activations would run
@@ -53,8 +53,6 @@ pub(crate) struct Lease {
     members: usize,
     mark: Mark,
     expiry: Option<Expiry>,
-    /// An expiry has ended during which another cluster may have run this node's grains.
-    is_outdated: bool,
 }
 
 /// An ack for a ping after `last_ping` proves that this node was reachable after `at`.
@@ -141,18 +139,9 @@ impl Lease {
             expiry.answered.insert(from);
         }
         if self.is_heard(partition, cx) {
-            self.renew(detector, cx);
+            self.expiry = None;
+            self.extend(self.mark.at, detector, cx);
         }
-    }
-
-    fn renew(&mut self, detector: &Detector, cx: &mut Context) {
-        self.is_outdated |= self.expiry.take().is_some_and(|expiry| expiry.has_met_cluster && waits_for_cluster(cx));
-        self.extend(self.mark.at, detector, cx);
-    }
-
-    /// Whether the activations have to be discarded. It returns `true` once for each such expiry.
-    pub(crate) fn take_outdated(&mut self) -> bool {
-        core::mem::take(&mut self.is_outdated)
     }
 
     /// Whether an ack renews the lease. It does not on the minority side of a partition, which the majority cannot
@@ -189,7 +178,8 @@ impl Lease {
             }
             None => cx.random_members(Self::RENEWAL_FANOUT, |_| true),
             Some(_) if self.is_heard(partition, cx) => {
-                self.renew(detector, cx);
+                self.expiry = None;
+                self.extend(self.mark.at, detector, cx);
                 return Ok(());
             }
             Some(expiry)
@@ -218,8 +208,13 @@ impl Expiry {
         let is_remembered = !self.answered.is_empty() && 2 * (self.answered.len() + 1) > self.members;
         let is_forgotten = cx.may_be_forgotten && !is_remembered && !cx.table.others().is_empty();
         let has_lost_majority = !self.has_former_majority(cx, |member| cx.table.get_live(member).is_some());
-        let is_replaced = self.has_met_cluster && waits_for_cluster(cx) && self.answered.is_empty();
+        let is_replaced = self.has_met_cluster && self.would_yield(cx);
         is_forgotten || has_lost_majority || is_replaced
+    }
+
+    /// Whether this node stops if another cluster contacts it.
+    fn would_yield(&self, cx: &Context) -> bool {
+        cx.keeps_memory && self.answered.is_empty() && cx.config.downing != Downing::Off
     }
 
     /// Whether the selected members are a majority of the voters. A peer that has begun to leave no longer counts.
@@ -234,7 +229,7 @@ impl Expiry {
     fn is_over(&self, partition: &Partition, cx: &Context) -> bool {
         let has_answered = |member| member == cx.me() || self.answered.contains(&member);
         let waited = cx.now.since(self.noticed_at);
-        let has_waited = if waits_for_cluster(cx) {
+        let has_waited = if self.would_yield(cx) {
             waited >= cx.config.contact_time(cx.table.size())
         } else {
             waited >= cx.config.probe_timeout || cx.table.live().all(|record| has_answered(record.id()))
@@ -244,9 +239,4 @@ impl Expiry {
             && self.has_former_majority(cx, has_answered)
             && !self.may_be_replaced(cx)
     }
-}
-
-/// Whether this node waits after an expiry for another cluster to contact it.
-fn waits_for_cluster(cx: &Context) -> bool {
-    cx.keeps_memory && cx.config.downing != Downing::Off
 }

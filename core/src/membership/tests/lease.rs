@@ -198,24 +198,6 @@ fn only_a_node_that_no_member_answers_yields() {
 }
 
 #[test]
-fn majority_with_memory_discards_it_for_a_newer_cluster() {
-    let joining = record(D, 0, Stage::Joining);
-    for (keeps_memory, sender, discards) in [(true, up(D), 1), (true, joining, 0), (false, up(D), 0)] {
-        let mut node = among(2..=3);
-        if keeps_memory {
-            node.membership.keep_memory();
-        }
-        node.timer = node.timer.map(|(_, epoch)| (at(30_000), epoch));
-        node.run_with(30_000, 30_700, &[B, C]);
-        assert_eq!(lease(&node) > at(30_700), !keeps_memory);
-        node.request(30_700, sender);
-        node.run_with(30_750, 32_000, &[B, C]);
-        assert!(lease(&node) > at(32_000));
-        assert_eq!(node.discards, discards);
-    }
-}
-
-#[test]
 fn second_stall_repeats_the_wait_for_a_cluster() {
     let mut node = among(2..=2);
     node.membership.keep_memory();

@@ -24,7 +24,7 @@ impl Witnessed {
     /// A node that starts at time 0, when these nodes are listed.
     fn start(listed: &[MemberId]) -> Self {
         let membership = Membership::new(Config::lan(), witnessed(ME, 0, Stage::Joining).member().clone(), 1);
-        let node = Node { membership, timer: None, operation: None, discards: 0, effects: vec![], events: vec![] };
+        let node = Node { membership, timer: None, operation: None, effects: vec![], events: vec![] };
         let roster = Roster { members: listed.iter().copied().map(entry).collect(), ..Roster::default() };
         let mut this = Self { node, now: 0, version: 0, roster, is_down: false };
         this.node.input(0, Input::Start { seeds: vec![] });
@@ -68,7 +68,7 @@ impl Witnessed {
                     InternalEffect::Public(Effect::SetTimer(timer)) => {
                         self.node.timer = Some((at(self.now) + timer.after, timer.epoch));
                     }
-                    InternalEffect::Public(_) | InternalEffect::DiscardActivations => {}
+                    InternalEffect::Public(_) => {}
                     InternalEffect::StartOperation(operation) => self.node.operation = Some(operation),
                 }
             }

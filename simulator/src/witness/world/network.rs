@@ -36,8 +36,6 @@ impl World {
                 self.submit(from, operation);
                 return;
             }
-            // Grains are not simulated here.
-            InternalEffect::DiscardActivations => return,
             InternalEffect::Public(Effect::SetTimer(timer)) => {
                 let after = self.hosts[here.0].clock.real(timer.after);
                 self.after(after, Step::Feed(from, Input::Timer(timer.epoch)));

@@ -10,7 +10,7 @@ use ractor::ActorRef;
 use tokio::time::{Instant, timeout};
 
 use super::MemberListState;
-use crate::node::{MemberListMessage, Node, PeerRequest, refuse_unknown};
+use crate::node::{MemberListMessage, Node, PeerRequest, Responder, refuse_unknown};
 use crate::runtime::tasks::spawn_boxed;
 use crate::system::member_list::join_request::{Request, Response};
 
@@ -25,7 +25,7 @@ impl MemberListState {
             return refuse_unknown(&self.node, request);
         };
         if origin.is_some_and(|origin| self.membership.is_stranger(joiner.id(), &origin)) {
-            let reason = "it has the same name and secret, but no seed in common".to_owned();
+            let reason = "it has the same name and secret, but other seeds and members".to_owned();
             self.warn_of_other_cluster(&joiner.member().address, &reason);
             return request.answer(&Response::new(&JoinAnswer::Blocked { reason, retry_after: Duration::ZERO }, false));
         }
@@ -39,16 +39,15 @@ impl MemberListState {
         myself: &ActorRef<MemberListMessage>,
         address: Address,
         answer: Result<JoinAnswer, ContactFailure>,
-        is_founder: bool,
+        responder: Option<Responder>,
     ) {
         self.pending_joins.remove(&address);
-        match &answer {
-            Ok(JoinAnswer::Accepted { records }) if is_founder => {
-                if let Some(founder) = records.first() {
-                    self.membership.note_founder(&address, founder.member());
-                }
+        match (&answer, responder) {
+            (Ok(JoinAnswer::NotReady), Some(Responder { id, .. })) => self.membership.note_starting(id),
+            (Ok(JoinAnswer::Accepted { .. }), Some(Responder { id, is_founder: true })) => {
+                self.membership.note_founder(id);
             }
-            Err(ContactFailure::Refused(reason)) => self.warn_of_other_cluster(&address, reason),
+            (Err(ContactFailure::Refused(reason)), _) => self.warn_of_other_cluster(&address, reason),
             _ => {}
         }
         self.step(myself, Input::JoinAnswered { address, answer });
@@ -109,9 +108,9 @@ impl MemberListState {
             if joins && answer.is_err() && sent_at.elapsed() > late / 2 && is_listening(&node, &address).await {
                 drop(myself.cast(MemberListMessage::Busy));
             }
-            let is_founder = matches!(answer, Ok((_, true)));
+            let responder = answer.as_ref().ok().map(|(_, responder)| *responder);
             let answer = answer.map(|(answer, _)| answer);
-            drop(myself.cast(MemberListMessage::JoinAnswered { address, answer, is_founder }));
+            drop(myself.cast(MemberListMessage::JoinAnswered { address, answer, responder }));
         });
     }
 }

@@ -201,30 +201,6 @@ fn older_member_that_a_seed_has_replaced_in_a_stall_stops() {
 }
 
 #[test]
-fn majority_that_a_seed_has_replaced_in_a_stall_serves_no_older_state() {
-    for seed in seeds_or(3) {
-        run_once(World::builder().without_database(), seed, async |world| {
-            let [rooms, _] = kinds();
-            world.start(3, [rooms]).await;
-            let visit_on = async |member| world.spawn_on(member, async |it| visit(&it).await).await.unwrap();
-            for _ in 0..5 {
-                visit_on(2).await;
-                sleep(2 * SECOND).await;
-            }
-            for member in 0..2 {
-                world.inject(Fault::new(Action::Stall, member, 30 * SECOND));
-            }
-            world.inject(Fault::new(Action::Crash, 2, SECOND));
-            sleep(25 * SECOND).await;
-            assert_eq!(visit_on(2).await, [1; GRAINS]);
-
-            world.await_recovery().await;
-            assert_eq!(visit_on(0).await, [2; GRAINS], "seed {seed}");
-        });
-    }
-}
-
-#[test]
 fn shutdown_during_a_stall_does_not_stop_the_stalled_member() {
     run_once(World::builder().without_witness(), 1, async |world| {
         world.start(2, kinds()).await;
