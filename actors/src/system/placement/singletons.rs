@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use gristmill_core::Member;
 use gristmill_core::departure::Activity;
 use gristmill_core::singleton::SingletonBackoff;
-use gristmill_messages::ClusterIdentity;
+use gristmill_messages::{ClusterIdentity, logging};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -28,7 +28,7 @@ use crate::telemetry::unhandled::ErrorSource;
 /// How often the request is repeated for an active grain, because the announcement of its end may be lost.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The most of its warm-up for which a member that is alone delays its singletons.
+/// A member that is alone delays its singletons for its warm-up, but for no longer than this.
 const MAX_WAIT_FOR_MEMBERS: Duration = Duration::from_secs(30);
 
 /// Runs until the node stops.
@@ -48,7 +48,12 @@ pub(crate) async fn keep_singletons_active(node: Arc<Node>, has_other_seeds: boo
 async fn await_other_members(node: &Node) {
     let mut topologies = node.view.changes();
     let has_peer = |(): &()| node.view.load().topology().members().len() > 1;
-    drop(timeout(node.config.warm_up.min(MAX_WAIT_FOR_MEMBERS), topologies.wait_for(has_peer)).await);
+    if has_peer(&()) {
+        return;
+    }
+    let limit = node.config.warm_up.min(MAX_WAIT_FOR_MEMBERS);
+    logging::info!(?limit, "this member is alone, so its singletons wait for another member");
+    drop(timeout(limit, topologies.wait_for(has_peer)).await);
 }
 
 struct Singleton<'a> {

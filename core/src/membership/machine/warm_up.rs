@@ -7,9 +7,9 @@
 //! while another member is suspected, because that one could not hand over its grains. A member that rejoins in the
 //! same process has no warm-up.
 //!
-//! A warm-up protects a cluster that is older than the process. So it ends if the *founder* accepts this member, and
-//! this member has seen the founder before that formed the cluster. Members that start together thus share the grains
-//! at once.
+//! A warm-up protects a cluster that is older than the process. The *founder* is the member that has formed the
+//! cluster. If it accepts a node that has seen it starting, that node has no warm-up. So members that start together
+//! share the grains at once.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
