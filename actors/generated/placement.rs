@@ -45,12 +45,16 @@ impl ::prost::Name for Stopped {
     }
 }
 /// Asks a member to drain an activation before its others, because a call waits for it on the new owner.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DrainRequest {
     /// An activation that the member has listed in a `cluster.TopologyConfirmation`. The maximum value instead says that
     /// the sender shuts down, and asks whether the receiver does.
     #[prost(uint64, tag = "1")]
     pub activation: u64,
+    /// After a merge, the sender runs the grains of these activations too, so the receiver discards them. `activation` is
+    /// the first of them, which is all that version 0.1.5 reads.
+    #[prost(uint64, repeated, tag = "2")]
+    pub outdated: ::prost::alloc::vec::Vec<u64>,
 }
 impl ::prost::Name for DrainRequest {
     const NAME: &'static str = "DrainRequest";
@@ -251,5 +255,22 @@ impl ::prost::Name for MovedMemory {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/gristmill.placement.MovedMemory".into()
+    }
+}
+/// Further fields of `cluster.TopologyConfirmation`, as in `join.proto`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmationExtension {
+    /// The sender had stalled when its cluster last merged with another one.
+    #[prost(bool, tag = "100")]
+    pub has_stalled: bool,
+}
+impl ::prost::Name for ConfirmationExtension {
+    const NAME: &'static str = "ConfirmationExtension";
+    const PACKAGE: &'static str = "gristmill.placement";
+    fn full_name() -> ::prost::alloc::string::String {
+        "gristmill.placement.ConfirmationExtension".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/gristmill.placement.ConfirmationExtension".into()
     }
 }

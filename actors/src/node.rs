@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use arc_swap::ArcSwapOption;
 use gristmill_core::departure::Next;
 use gristmill_core::ownership::DiscardScope;
+use gristmill_core::placement::activations::internal::MergeSide;
 use gristmill_core::placement::deactivation::Cause;
 use gristmill_core::placement::moves::{MARKER, SealedParcel};
 use gristmill_core::placement::{Location, Unresolved};
@@ -196,7 +197,7 @@ pub(crate) trait Activator: Send + Sync {
     fn discard(&self, node: &Arc<Node>, scope: DiscardScope);
 
     /// Activates no grain until all members have confirmed the topology of this version.
-    fn restart_handover(&self, node: &Arc<Node>, version: TopologyVersion);
+    fn restart_handover(&self, node: &Arc<Node>, version: TopologyVersion, side: MergeSide);
 
     /// Stops all grains and prevents new activations.
     fn halt(&self, node: &Arc<Node>, cause: Cause);

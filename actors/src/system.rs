@@ -2,6 +2,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod cpu;
+mod extended;
 pub(crate) mod gossip;
 pub(crate) mod links;
 pub(crate) mod member_list;

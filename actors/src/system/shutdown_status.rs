@@ -17,7 +17,7 @@ use crate::node::{MemberListMessage, Node, PeerRequest};
 use crate::runtime::timer::deadline_in;
 
 /// No activation has this id. Version 0.1.3 answers like a member that stays.
-pub(super) const STATUS_QUERY: DrainRequest = DrainRequest { activation: u64::MAX };
+pub(super) static STATUS_QUERY: DrainRequest = DrainRequest { activation: u64::MAX, outdated: Vec::new() };
 
 /// Asks a member during a departure, and records its answer. Returns `None` if it does not respond in time.
 pub(crate) async fn ask_shutdown_status(node: &Node, member: &Member, deadline: Instant) -> Option<ShutdownStatus> {

@@ -51,6 +51,8 @@ pub(super) enum Task {
     /// Asks all members to confirm that they have the same view.
     Confirm,
     Lease,
+    /// The end of the pause after a stall, in which a member without a storage backend waits for a merge.
+    Resume,
     Gossip,
     /// The end of the window in which topology changes are batched.
     Topology,
@@ -74,6 +76,8 @@ pub(super) struct Context {
     pub(super) phase: Phase,
     /// Grains of this node have state that exists nowhere else.
     pub(super) keeps_memory: bool,
+    /// See [`Membership::run_without_storage`](super::Membership::run_without_storage).
+    pub(super) lacks_storage: bool,
     /// The lease of the majority rules has expired, so this node must not merge with another cluster.
     pub(super) may_be_evicted: bool,
     /// This node may have been dead for so long that others have forgotten it. It must not introduce itself again.
@@ -95,6 +99,7 @@ impl Context {
             now: Timestamp::ZERO,
             phase: Phase::Idle,
             keeps_memory: false,
+            lacks_storage: false,
             may_be_evicted: false,
             may_be_forgotten: false,
             is_witness_in_charge: false,

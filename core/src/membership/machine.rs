@@ -25,7 +25,7 @@ use super::detector::tombstones::Tombstones;
 use super::internal::{InternalEffect, InternalEvent, InternalInput, MembershipOut};
 use super::join::Joining;
 use super::partition::Partition;
-use super::partition::lease::Lease;
+use super::partition::lease::{Lease, awaits_merge};
 use super::protocol::event::{Event, Quarantine};
 use super::protocol::message::{Effect, Input, JoinAnswer};
 use super::protocol::stats::Stats;
@@ -148,6 +148,20 @@ impl Membership {
         self.cx.keeps_memory = true;
     }
 
+    /// Declares that only a merge can show that another cluster has run this node's grains. After a stall, the node then
+    /// [waits](Self::awaits_merge) for one.
+    #[doc(hidden)]
+    pub const fn run_without_storage(&mut self) {
+        self.cx.lacks_storage = true;
+    }
+
+    /// Whether this node withholds its lease after a stall, so that it has started no turn since.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn awaits_merge(&self) -> bool {
+        awaits_merge(&self.cx)
+    }
+
     /// Reports that a seed accepts connections but does not answer in time. This happens when many nodes start at once,
     /// and extends the wait beyond the [`join_timeout`](Config::join_timeout).
     pub fn seed_is_busy(&mut self, now: Timestamp) {
@@ -224,6 +238,7 @@ impl Membership {
             return None;
         }
         Some(match &self.witnessed {
+            None if self.awaits_merge() => self.lease.until().min(self.cx.now),
             None => self.lease.until(),
             Some(Witnessed { witness, .. }) if self.cx.is_witness_in_charge => witness.lease(),
             Some(Witnessed { witness, .. }) => witness.lease().min(self.lease.until()),

@@ -100,7 +100,7 @@ impl Ownership {
             idle_ticks: 0,
             is_failing: false,
             last_generation: None,
-            standing: Standing::default(),
+            standing: Standing { generation: None, has_served_only_as_owner: true },
             displacement: None,
             conflicts: 0,
             conflicts_since: now,
@@ -286,7 +286,7 @@ impl Ownership {
             is_split_off,
             is_displaced: self.displacement.is_some(),
             is_quiet: now.since(self.conflicts_since) >= self.config.poll_interval * QUIET_POLLS,
-            may_be_dead: environment.may_be_dead && !self.is_starting(),
+            may_be_dead: environment.may_be_dead && (!self.is_starting() || environment.has_witness),
             has_discarded: poll.discarded.is_some(),
         };
 
@@ -477,8 +477,7 @@ impl Ownership {
     fn refused(&mut self, topology: &Topology, owners: Owners, out: &mut OwnershipOut) {
         self.phase = Phase::Unknown;
         if self.outlives_refusal(topology) {
-            self.service = Service::Serving;
-            return;
+            return self.serve_without_proof();
         }
         self.service = Service::Stopped;
         out.event(Event::Refused(owners));
@@ -506,6 +505,11 @@ impl Ownership {
         if self.is_paused() {
             out.effect(Effect::Discard(DiscardScope::Precaution));
         }
+        self.serve_without_proof();
+    }
+
+    fn serve_without_proof(&mut self) {
+        self.standing.has_served_only_as_owner &= !self.is_starting();
         self.service = Service::Serving;
     }
 

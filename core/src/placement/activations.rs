@@ -62,6 +62,7 @@ mod drain;
 #[doc(hidden)]
 pub mod internal;
 mod local;
+mod merge;
 mod pacing;
 mod parcels;
 mod parking;
@@ -71,8 +72,9 @@ mod tests;
 mod transfer;
 
 use arrivals::Arrivals;
-use internal::{ActivationsOut, InternalEffect, InternalEvent, InternalInput};
+use internal::{ActivationsOut, InternalEffect, InternalEvent, InternalInput, MergeSide};
 use local::LocalKinds;
+use merge::Merge;
 use pacing::Pacing;
 use parcels::Parcels;
 use table::{Slot, SlotState, SlotTable};
@@ -207,6 +209,8 @@ pub struct Activations {
     waiters: HashMap<ActivationId, Vec<RequestId>, FnvBuildHasher>,
     next: NonZeroU64,
     handover: Handover,
+    merge: Option<Merge>,
+    merge_side: MergeSide,
     /// Drain deadlines. Entries of grains that have stopped are removed lazily, when they reach the front.
     draining: BTreeSet<(Timestamp, ActivationId)>,
     /// The latest time from which a drain timeout counts. It lies ahead while many grains move.
@@ -249,6 +253,8 @@ impl Activations {
             waiters: HashMap::default(),
             next: NonZeroU64::MIN,
             handover: Handover::new(me, since_1970),
+            merge: None,
+            merge_side: MergeSide::Running,
             draining: BTreeSet::new(),
             last_drain_start: Timestamp::ZERO,
             to_expedite: Vec::new(),
@@ -276,7 +282,9 @@ impl Activations {
             match effect {
                 InternalEffect::Public(effect) => out.effect(effect),
                 // No public input causes them.
-                InternalEffect::Fetch { .. } | InternalEffect::AnswerFetch(..) => {}
+                InternalEffect::Fetch { .. }
+                | InternalEffect::AnswerFetch(..)
+                | InternalEffect::RequestDiscard { .. } => {}
                 // A driver without them is only slower.
                 InternalEffect::RequestDrain { .. } | InternalEffect::Expedite(..) => {}
             }
@@ -333,7 +341,13 @@ impl Activations {
                 self.settle(now, out);
             }
             InternalInput::Discard { kinds } => self.discard(now, &kinds, out),
-            InternalInput::RestartHandover(version) => {
+            InternalInput::PeerStalled(member, topology) => self.note_stalled_peer(member, topology),
+            InternalInput::DiscardRequested(activations) => {
+                self.discard_activations(now, activations, out);
+                self.settle(now, out);
+            }
+            InternalInput::RestartHandover(version, side) => {
+                self.begin_merge(side);
                 self.handover.restart(now, version);
                 self.settle(now, out);
             }
@@ -443,6 +457,7 @@ impl Activations {
             self.release(held, out);
         }
 
+        self.resolve_overlaps(now, out);
         for activation in core::mem::take(&mut self.to_expedite) {
             self.expedite(now, activation, out);
         }

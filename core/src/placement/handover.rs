@@ -14,8 +14,8 @@
 //!    callers wait for.
 //! 4. A member that has left or was declared dead runs nothing, and is not asked.
 //! 5. When two clusters merge, their members start again at rule 1. A grain that only one of them has run thus moves as
-//!    in a join. With a storage backend, they also discard their activations. A new activation then loads its state
-//!    after the last write of the other cluster.
+//!    in a join, and `activations/merge.rs` decides about the others. With a storage backend, they also discard their
+//!    activations. A new activation then loads its state after the last write of the other cluster.
 //!
 //! # Why two members never run the same identity
 //! Two serving members know each other. Any member that has confirmed the first one's topology knows the first one. It
@@ -298,6 +298,12 @@ impl Handover {
     /// The activations of an identity that other members have listed, and whose end is not known yet.
     pub(super) fn running_elsewhere(&self, identity: u64) -> impl Iterator<Item = (MemberId, ActivationId)> {
         self.peers.iter().filter_map(move |(id, peer)| Some((*id, *peer.running.get(&identity)?)))
+    }
+
+    /// The same for all identities.
+    pub(super) fn listings(&self) -> impl Iterator<Item = (u64, (MemberId, ActivationId))> {
+        let peers = self.peers.iter();
+        peers.flat_map(|(id, peer)| peer.running.iter().map(|(identity, activation)| (*identity, (*id, *activation))))
     }
 
     pub(super) fn withdraw(&mut self, request: RequestId, identity: u64) {

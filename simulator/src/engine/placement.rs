@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::membership::{Membership, Phase};
-use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEffect, InternalEvent, InternalInput};
+use gristmill_core::placement::activations::internal::{
+    ActivationsOut, InternalEffect, InternalEvent, InternalInput, MergeSide,
+};
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
 use gristmill_core::placement::{Confirmation, DeactivationReason, Location, Rendezvous, Unresolved};
 use gristmill_core::{Member, Outbox, RequestId, Timestamp};
@@ -168,7 +170,7 @@ impl Simulation {
 
         if change == TopologyChange::Merge && self.config.bug != Some(Bug::IgnoresMerge) {
             if self.config.bug != Some(Bug::SkipsMergeHandover) {
-                self.interrupt_placement(id, InternalInput::RestartHandover(topology.version()));
+                self.interrupt_placement(id, InternalInput::RestartHandover(topology.version(), MergeSide::Running));
             }
             if self.backend.is_some() {
                 self.discard(id);

@@ -1,8 +1,10 @@
 //! A node process with a line-based control protocol. The end-to-end tests run clusters of these.
 //!
 //! ```text
-//! node [--listen HOST:PORT] [--seed HOST:PORT]… [--cluster NAME] [--fast] [--rejoin]
+//! node [--listen HOST:PORT] [--seed HOST:PORT]… [--cluster NAME] [--fast] [--rejoin] [--movable] [--warm-up SECONDS]
 //! ```
+//!
+//! With `--movable`, a grain of kind `echo` keeps its count when it moves, and `leader` is a singleton of that kind.
 //!
 //! A request on stdin is `TAG COMMAND`; its response on stdout is `TAG ok …` or `TAG err …`. Responses may be out of
 //! order.
@@ -125,6 +127,8 @@ fn config(mut arguments: impl Iterator<Item = String>) -> Result<ClusterConfig, 
     let mut listen = "127.0.0.1:0".to_owned();
     let mut seeds = Vec::new();
     let mut fast = false;
+    let mut is_movable = false;
+    let mut warm_up = Duration::ZERO;
     let mut on_eviction = OnEviction::default();
     while let Some(flag) = arguments.next() {
         let mut value = || arguments.next().ok_or_else(|| format!("{flag} needs a value"));
@@ -134,16 +138,20 @@ fn config(mut arguments: impl Iterator<Item = String>) -> Result<ClusterConfig, 
             "--seed" => seeds.push(value()?),
             "--fast" => fast = true,
             "--rejoin" => on_eviction = OnEviction::Rejoin,
+            "--movable" => is_movable = true,
+            "--warm-up" => warm_up = Duration::from_secs(value()?.parse()?),
             _ => return Err(format!("unknown flag: {flag}").into()),
         }
     }
+    let echo = Kind::new("echo", move || Echo { turns: 0, is_movable }).idle_after(None);
     let mut builder = ClusterConfig::builder(cluster)
         .listen(listen)
         .seeds(seeds)
         .secret("e2e")
         .event_buffer(NonZeroUsize::MIN.saturating_add(1 << 16))
         .on_eviction(on_eviction)
-        .kind(Kind::new("echo", Echo::default).idle_after(None))
+        .warm_up(warm_up)
+        .kind(if is_movable { echo.singleton("leader") } else { echo })
         .kind(Kind::new("slow", || Slow));
     if fast {
         let membership = membership::Config::fast_lan();
@@ -153,13 +161,27 @@ fn config(mut arguments: impl Iterator<Item = String>) -> Result<ClusterConfig, 
 }
 
 /// Counts its turns, so that a test can tell activations apart.
-#[derive(Debug, Default)]
-struct Echo(u64);
+#[derive(Debug)]
+struct Echo {
+    turns: u64,
+    is_movable: bool,
+}
 
 impl Grain for Echo {
+    async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
+        self.turns = context.handed_over().unwrap_or_default();
+        Ok(())
+    }
+
     async fn receive(&mut self, _: Call<'_>, context: &GrainContext) -> Result<Reply, GrainError> {
-        self.0 += 1;
-        Reply::message(&Turn { member: context.cluster().address().to_string(), number: self.0 })
+        self.turns += 1;
+        Reply::message(&Turn { member: context.cluster().address().to_string(), number: self.turns })
+    }
+
+    async fn on_deactivate(&mut self, _: DeactivationReason, context: &GrainContext) {
+        if self.is_movable {
+            context.hand_over(&self.turns);
+        }
     }
 }
 

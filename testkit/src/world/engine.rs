@@ -4,6 +4,7 @@ mod clock;
 mod deploy;
 mod faults;
 mod member;
+mod neighbors;
 mod supervisor;
 mod watchdog;
 
@@ -203,6 +204,7 @@ impl<'a> Engine<'a> {
                 member.run(time);
             }
         }
+        self.supervisor.neighbors.run(time, timers_are_due);
         if timers_are_due || !self.client.input.is_empty() {
             self.client.run(time, &mut |cx| poll_body(&mut self.body, &self.shared, cx));
         }
@@ -306,6 +308,7 @@ impl<'a> Engine<'a> {
         for member in &mut self.supervisor.members {
             member.end_process();
         }
+        self.supervisor.neighbors.stop();
     }
 }
 

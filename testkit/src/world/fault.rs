@@ -132,6 +132,10 @@ actions! {
     ScaleOut: "scale-out", Some(FaultKind::Restart);
     ReplaceAll: "replace-all", Some(FaultKind::Restart);
     CrashLoop: "crash-loop", Some(FaultKind::Crash);
+    RefuseAll: "refuse-all", Some(FaultKind::Network);
+    LateNetwork: "late-network", Some(FaultKind::Restart);
+    RecycledAddress: "recycled-address", Some(FaultKind::Restart);
+    ForeignSeed: "foreign-seed", Some(FaultKind::Restart);
 }
 
 impl Action {
@@ -145,7 +149,7 @@ impl Action {
     #[must_use]
     pub const fn is_random(self) -> bool {
         !matches!(self, Self::CrashInRealTime | Self::CallerCrash | Self::GrainOutage)
-            && !matches!(self, Self::RefuseLink | Self::HangDataLane | Self::LimitedDatabase)
+            && !matches!(self, Self::RefuseLink | Self::RefuseAll | Self::HangDataLane | Self::LimitedDatabase)
             && !matches!(self, Self::SlowCommit | Self::BlockedCommits)
             && !self.adds_members()
     }
@@ -154,6 +158,7 @@ impl Action {
     #[must_use]
     pub const fn adds_members(self) -> bool {
         matches!(self, Self::Surge | Self::SurgeUpgrade | Self::ScaleOut | Self::ReplaceAll | Self::CrashLoop)
+            || matches!(self, Self::LateNetwork | Self::RecycledAddress | Self::ForeignSeed)
     }
 
     /// Whether it makes something unavailable for its duration, which `long_faults` may extend.
@@ -215,6 +220,7 @@ impl fmt::Display for Fault {
             Action::Disconnect => write!(f, "{member} reaches no other host for {time:?}"),
             Action::CutLink => write!(f, "packets from {member} to {} are dropped for {time:?}", self.peer()),
             Action::RefuseLink => write!(f, "connections from {member} to {} are refused for {time:?}", self.peer()),
+            Action::RefuseAll => write!(f, "all connections from and to {member} are refused for {time:?}"),
             Action::HangDataLane => write!(f, "the data lane from {member} to {} hangs for {time:?}", self.peer()),
             Action::SlowNetwork => write!(f, "packets from {member} are delayed for {time:?}"),
             Action::ResetConnections => write!(f, "the connections of {member} are reset"),
@@ -247,6 +253,11 @@ impl fmt::Display for Fault {
             Action::ScaleOut => write!(f, "extra members join at once, and leave after {time:?}"),
             Action::ReplaceAll => write!(f, "all members shut down at once, and a new one starts {time:?} later"),
             Action::CrashLoop => write!(f, "an extra member is deployed that crashes {time:?} after each start"),
+            Action::LateNetwork => write!(f, "an extra member is deployed whose network is up after {time:?}"),
+            Action::RecycledAddress => {
+                write!(f, "an extra member leaves, and {time:?} later a cluster of the same name takes its address")
+            }
+            Action::ForeignSeed => write!(f, "an extra member joins while another cluster is listed as a seed"),
         }
     }
 }

@@ -151,7 +151,11 @@ fn draw_deploy(seed: u64, space: &FaultSpace, others: &[DrawnFault]) -> Option<D
     }
 
     let action = *actions.get(random.below(actions.len()))?;
-    let longest = if action == Action::CrashLoop { MAX_UPTIME.as_millis() as u64 } else { 3_000 };
+    let longest = match action {
+        Action::CrashLoop => MAX_UPTIME.as_millis() as u64,
+        Action::LateNetwork | Action::RecycledAddress => MAX_SHORT_FAULT.as_millis() as u64,
+        _ => 3_000,
+    };
     let fault = Fault::new(action, random.below(space.members), random.milliseconds(0..=longest));
     Some(DrawnFault { position: random.below(space.random_positions()), delay: Duration::ZERO, fault })
 }

@@ -37,6 +37,13 @@ pub fn with_limited_database(mut builder: WorldBuilder) -> WorldBuilder {
     builder
 }
 
+/// Adds [`Action::LateNetwork`], [`Action::RecycledAddress`] and [`Action::ForeignSeed`] to the random deploys. They
+/// need a cluster without a witness.
+pub fn with_troubled_joins(mut builder: WorldBuilder) -> WorldBuilder {
+    builder.0.deploys.extend([Action::LateNetwork, Action::RecycledAddress, Action::ForeignSeed]);
+    builder
+}
+
 /// Runs a test once, with only the faults that it [injects](Internals::inject) itself.
 ///
 /// # Panics

@@ -13,6 +13,8 @@ use super::socket::SimulatedNetwork;
 use super::state::{CreateKinds, Shared};
 use super::storage::SimulatedStorage;
 
+pub(super) const CLUSTER_NAME: &str = "simulation";
+
 /// What a member's process shares with its supervisor.
 #[derive(Debug, Default)]
 pub(super) struct Control {
@@ -77,7 +79,7 @@ impl Node {
 
     /// Builds the node's configuration, and records its events from now on.
     pub(super) fn configure(&self, kinds: Vec<Kind>) -> Result<ClusterConfig, ConfigError> {
-        let mut builder = kinds.into_iter().fold(ClusterConfig::builder("simulation"), ClusterConfigBuilder::kind);
+        let mut builder = kinds.into_iter().fold(ClusterConfig::builder(CLUSTER_NAME), ClusterConfigBuilder::kind);
         for configure in &self.settings.configure {
             builder = configure(builder);
         }
@@ -91,11 +93,12 @@ impl Node {
         let process = self.process;
         let members = self.shared.lock().hosts_in_use();
         let seeds = if self.settings.has_witness { 0 } else { members };
+        let foreign_seed = self.shared.lock().foreign_seed_for(process.host);
         let mut builder = builder
             .network(Arc::new(SimulatedNetwork { shared: self.shared.clone(), process }))
             .listen(process.host.address())
             .advertise(process.host.address())
-            .seeds((0..seeds).map(|member| Host::Member(member).address()))
+            .seeds(foreign_seed.into_iter().chain((0..seeds).map(Host::Member)).map(Host::address))
             .health_checks("");
 
         let backend = self.shared.lock().backend.clone();

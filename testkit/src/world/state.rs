@@ -14,7 +14,7 @@ use gristmill::{ClusterConfig, ClusterContext, ClusterIdentity, Kind};
 use super::database::{Database, Request};
 use super::fault::{Action, Fault};
 use super::history::{Entry, Event, Version};
-use super::host::{Host, ProcessId};
+use super::host::{Host, ProcessId, SPARE_HOSTS};
 use super::injector::Injector;
 use super::network::Network;
 use super::plan::{PlannedFault, PointKind};
@@ -43,6 +43,8 @@ pub(super) struct State {
     pub(super) members: usize,
     /// The spare hosts on which a deploy keeps a member running.
     pub(super) extra_members: usize,
+    /// The host whose seeds include a member of the second cluster.
+    pub(super) has_foreign_seed: Option<Host>,
     /// The client owns it, because its network refers to this state.
     pub(super) client_config: Weak<ClusterConfig>,
     pub(super) commands: Vec<Command>,
@@ -142,6 +144,7 @@ impl Shared {
             backend,
             members: 0,
             extra_members: 0,
+            has_foreign_seed: None,
             client_config: Weak::new(),
             commands: Vec::new(),
             injector,
@@ -187,6 +190,15 @@ impl State {
 
     pub(super) const fn hosts_in_use(&self) -> usize {
         self.members + self.extra_members
+    }
+
+    /// The first host of the second cluster.
+    pub(super) const fn foreign_host(&self) -> Host {
+        Host::Member(self.members + SPARE_HOSTS)
+    }
+
+    pub(super) fn foreign_seed_for(&self, host: Host) -> Option<Host> {
+        (self.has_foreign_seed == Some(host)).then(|| self.foreign_host())
     }
 
     pub(super) fn process(&self) -> Option<ProcessId> {

@@ -9,6 +9,7 @@ use gristmill_core::membership::{
     Config, Effect, Event, Input, Membership, Message, Phase, Quarantine, Record, SendFailure,
 };
 use gristmill_core::ownership::DiscardScope;
+use gristmill_core::placement::activations::internal::MergeSide;
 use gristmill_core::topology::TopologyUpdated;
 use gristmill_core::{Address, Member, MemberStatus, Outbox, RequestId};
 use gristmill_messages::cluster::TopologyRequest;
@@ -76,6 +77,9 @@ impl Actor for MemberListActor {
         }
         if node.config.hosting.keeps_memory {
             membership.keep_memory();
+        }
+        if node.config.storage.is_none() {
+            membership.run_without_storage();
         }
         Ok(MemberListState {
             membership,
@@ -445,7 +449,8 @@ impl MemberListState {
         logging::warn!(members, "this cluster has merged with another one; a grain may have run in both");
 
         if let Some(parts) = node.parts() {
-            parts.directory.restart_handover(node, topology.version());
+            let side = if self.membership.awaits_merge() { MergeSide::Stalled } else { MergeSide::Running };
+            parts.directory.restart_handover(node, topology.version(), side);
             // Parcels that wait for a successor must not start on one that has served their grains meanwhile.
             if node.config.storage.is_some() || node.departure.state().awaits_successor() {
                 parts.directory.discard(node, DiscardScope::All);

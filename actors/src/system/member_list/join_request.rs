@@ -1,31 +1,21 @@
 //! Sends a join request. `proto/internal/join.proto` has the fields that were added to its released messages.
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
 use gristmill_core::Address;
 use gristmill_core::membership::internal::Origin;
 use gristmill_core::membership::{ContactFailure, JoinAnswer, Record, WireError};
 use gristmill_messages::MemberId;
 use gristmill_messages::membership::{JoinRequest, JoinResponse};
 use gristmill_messages::remote::SystemActor;
-use prost::encoding::{DecodeContext, WireType};
-use prost::{DecodeError, Message, Name};
 use tokio::time::Instant;
 
 use crate::call::schema::join::{self as schema, RequestExtension, ResponseExtension};
 use crate::node::peers::ContactError;
 use crate::node::{Node, Responder};
+use crate::system::extended::Extended;
 
 pub(super) type Request = Extended<JoinRequest, RequestExtension>;
 pub(super) type Response = Extended<JoinResponse, ResponseExtension>;
-
-const FIRST_TAG_OF_EXTENSIONS: u32 = 100;
-
-/// A message with further fields. A node that does not know them reads it as `M`.
-#[derive(Debug, Default)]
-pub(super) struct Extended<M, E> {
-    message: M,
-    extension: E,
-}
 
 impl Request {
     pub(super) fn new(joiner: &Record, origin: Option<Origin>) -> Self {
@@ -61,41 +51,6 @@ impl Response {
     }
 }
 
-impl<M: Name, E: Message> Name for Extended<M, E> {
-    const NAME: &'static str = M::NAME;
-    const PACKAGE: &'static str = M::PACKAGE;
-}
-
-impl<M: Message, E: Message> Message for Extended<M, E> {
-    fn encode_raw(&self, buffer: &mut impl BufMut) {
-        self.message.encode_raw(buffer);
-        self.extension.encode_raw(buffer);
-    }
-
-    fn merge_field(
-        &mut self,
-        tag: u32,
-        wire_type: WireType,
-        buffer: &mut impl Buf,
-        context: DecodeContext,
-    ) -> Result<(), DecodeError> {
-        if tag < FIRST_TAG_OF_EXTENSIONS {
-            self.message.merge_field(tag, wire_type, buffer, context)
-        } else {
-            self.extension.merge_field(tag, wire_type, buffer, context)
-        }
-    }
-
-    fn encoded_len(&self) -> usize {
-        self.message.encoded_len() + self.extension.encoded_len()
-    }
-
-    fn clear(&mut self) {
-        self.message.clear();
-        self.extension.clear();
-    }
-}
-
 fn encode_origin(Origin { former_member, is_seed, addresses }: Origin) -> schema::Origin {
     schema::Origin {
         former_member: former_member.map(|id| Bytes::copy_from_slice(&id.to_bytes())).unwrap_or_default(),
@@ -112,6 +67,8 @@ fn decode_origin(schema::Origin { former_member, is_seed, addresses }: schema::O
 
 #[cfg(test)]
 mod tests {
+    use prost::Message as _;
+
     use super::*;
 
     #[test]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gristmill_core::placement::DeactivationReason;
 use gristmill_core::placement::activations::Input;
-use gristmill_core::placement::activations::internal::InternalInput;
+use gristmill_core::placement::activations::internal::{InternalInput, MergeSide};
 use gristmill_core::placement::deactivation::{Cause, Start};
 use gristmill_messages::ActivationId;
 use gristmill_messages::cluster::{ActivationRequest, DeactivationRequest, TopologyConfirmationRequest};
@@ -19,7 +19,7 @@ use crate::system::admin::request as admin_request;
 use crate::system::admin::request::AdminRequest;
 use crate::system::admin::timeouts::log_timeout;
 use crate::system::placement::Directory;
-use crate::system::placement::protocol::{DrainQuery, DrainRequest};
+use crate::system::placement::protocol::{DrainQuery, DrainRequest, DrainResponse};
 use crate::system::placement::transfer::FetchRequest;
 use crate::system::shutdown_status::answer_shutdown_status;
 
@@ -69,7 +69,10 @@ impl Actor for PlacementActor {
         match message {
             PlacementMessage::TopologyChanged(rendezvous) => directory.step(node, Input::TopologyChanged(rendezvous)),
             PlacementMessage::FromPeer(request) => receive(node, directory, request),
-            PlacementMessage::Confirmed(member, confirmation) => {
+            PlacementMessage::Confirmed(member, confirmation, side) => {
+                if side == MergeSide::Stalled {
+                    directory.step(node, InternalInput::PeerStalled(member, confirmation.topology));
+                }
                 directory.step(node, Input::Confirmed(member, confirmation));
             }
             PlacementMessage::EndedElsewhere(member, ended, clock) => {
@@ -182,6 +185,10 @@ fn receive(node: &Arc<Node>, directory: &Directory, request: PeerRequest) {
             Ok(Some(DrainQuery::ShutdownStatus)) if !request.is_client => answer_shutdown_status(node, request),
             Ok(Some(DrainQuery::Expedite(activation))) if !request.is_client => {
                 directory.expedite_for(node, request, activation)
+            }
+            Ok(Some(DrainQuery::Discard(activations))) if !request.is_client => {
+                directory.step(node, InternalInput::DiscardRequested(activations));
+                request.answer(&DrainResponse::default());
             }
             Ok(_) | Err(_) => refuse_unknown(node, request),
         }

@@ -9,14 +9,16 @@ use std::time::Duration;
 
 use fnv::FnvHashMap;
 use gristmill_core::ownership::DiscardScope;
-use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEffect, InternalEvent, InternalInput};
+use gristmill_core::placement::activations::internal::{
+    ActivationsOut, InternalEffect, InternalEvent, InternalInput, MergeSide,
+};
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
 use gristmill_core::placement::deactivation::{Cause, Phase, Start};
 use gristmill_core::placement::moves::{DropCause, FetchReply, SealedParcel};
 use gristmill_core::placement::{DeactivationReason, Location, Unresolved, wire};
 use gristmill_core::request::NotDeliveredReason;
 use gristmill_core::{KindName, Member, Outbox, RequestId};
-use gristmill_messages::cluster::{TopologyConfirmation, TopologyConfirmationRequest};
+use gristmill_messages::cluster::TopologyConfirmationRequest;
 use gristmill_messages::remote::SystemActor;
 use gristmill_messages::{
     ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash, TopologyVersion, logging,
@@ -25,7 +27,7 @@ use gristmill_transport::{Lane, watch};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::announcer::{Announcement, MAX_ANNOUNCEMENTS, announce};
-use super::protocol::{Deactivation, DrainRequest, DrainResponse};
+use super::protocol::{ConfirmationResponse, Deactivation, DrainRequest, DrainResponse};
 use super::transfer::{self, answer_fetch, fetch};
 use crate::call::outcome::Outcome;
 use crate::call::reserved::{BULK_HANDOVER, STORED_TOPIC_KIND, TOPIC_KIND, is_reserved_kind};
@@ -420,10 +422,10 @@ impl Activator for Directory {
         });
     }
 
-    fn restart_handover(&self, node: &Arc<Node>, version: TopologyVersion) {
+    fn restart_handover(&self, node: &Arc<Node>, version: TopologyVersion, side: MergeSide) {
         // As in `discard`.
         let _runtime = enter_unless_current(&node.runtime);
-        self.step(node, InternalInput::RestartHandover(version));
+        self.step(node, InternalInput::RestartHandover(version, side));
     }
 
     fn halt(&self, node: &Arc<Node>, cause: Cause) {
@@ -493,6 +495,7 @@ impl DirectoryState {
             InternalEffect::RequestDrain { member, hash, activation } => {
                 self.request_drain(node, member, hash, activation)
             }
+            InternalEffect::RequestDiscard { member, activations } => request_discard(node, member, &activations),
             InternalEffect::Expedite(activation, reason) => {
                 return Some(DeferredAction::End(activation, Cause::of_drain(reason)));
             }
@@ -519,7 +522,7 @@ impl DirectoryState {
             Effect::AskConfirmation(member) => self.ask_confirmation(node, member),
             Effect::Confirm(request, confirmation) => {
                 if let Some(peer) = self.peers.remove(&request) {
-                    peer.answer(&TopologyConfirmation::from(&confirmation));
+                    peer.answer(&ConfirmationResponse::new(&confirmation, self.activations.merge_side()));
                 }
             }
             Effect::Drain(activation, reason) => return Some(DeferredAction::End(activation, Cause::of_drain(reason))),
@@ -579,9 +582,8 @@ impl DirectoryState {
             let _in_flight = in_flight;
             let deadline = deadline_in(CONFIRMATION_TIMEOUT);
             let asked = node.peers.ask(&member, Lane::Control, SystemActor::Placement, &query, deadline).await;
-            let confirmation = asked.ok().and_then(|answer: TopologyConfirmation| answer.try_into().ok());
-            if let Some(confirmation) = confirmation {
-                send_to_actor(&node, PlacementMessage::Confirmed(member.id, confirmation));
+            if let Some((confirmation, side)) = asked.ok().and_then(ConfirmationResponse::read) {
+                send_to_actor(&node, PlacementMessage::Confirmed(member.id, confirmation, side));
             }
         });
     }
@@ -596,7 +598,7 @@ impl DirectoryState {
         let node = Arc::clone(node);
         spawn_boxed_on(&node.runtime.clone(), async move {
             let _permit = permit;
-            let request = DrainRequest { activation: activation.get() };
+            let request = DrainRequest { activation: activation.get(), outdated: Vec::new() };
             let deadline = deadline_in(node.config.timing.gossip.request_timeout);
             let asked = node.peers.ask(&member, Lane::Control, SystemActor::Placement, &request, deadline).await;
             if let Ok(DrainResponse { has_stopped: true, clock, .. }) = asked {
@@ -701,6 +703,18 @@ fn new_activations(node: &Node, kinds: &[Kind]) -> Activations {
         }
     }
     activations
+}
+
+fn request_discard(node: &Arc<Node>, member: MemberId, activations: &[ActivationId]) {
+    let Some(member) = find_member(node, member).filter(|member| member.kinds.contains(BULK_HANDOVER)) else { return };
+    let request = DrainRequest::discard(activations);
+    let node = Arc::clone(node);
+    spawn_boxed_on(&node.runtime.clone(), async move {
+        let deadline = deadline_in(node.config.timing.gossip.request_timeout);
+        // After a failure, this node drops their parcels instead.
+        let _: Result<DrainResponse, _> =
+            node.peers.ask(&member, Lane::Control, SystemActor::Placement, &request, deadline).await;
+    });
 }
 
 fn report_forced_stop(node: &Node, identity: &ClusterIdentity, cause: Cause) {

@@ -2,12 +2,31 @@
 
 use std::sync::Arc;
 
+use gristmill_core::placement::activations::internal::MergeSide;
+use gristmill_core::placement::handover::Confirmation;
 use gristmill_core::placement::{DeactivationReason, Location};
+use gristmill_messages::cluster::TopologyConfirmation;
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId};
 
-use crate::call::schema::placement::Stopped;
+use crate::call::schema::placement::{ConfirmationExtension, Stopped};
 pub(super) use crate::call::schema::placement::{Deactivations, DrainRequest, DrainResponse};
+use crate::system::extended::Extended;
 use crate::system::shutdown_status::STATUS_QUERY;
+
+pub(super) type ConfirmationResponse = Extended<TopologyConfirmation, ConfirmationExtension>;
+
+impl ConfirmationResponse {
+    pub(super) fn new(confirmation: &Confirmation, side: MergeSide) -> Self {
+        let extension = ConfirmationExtension { has_stalled: side == MergeSide::Stalled };
+        Self { message: confirmation.into(), extension }
+    }
+
+    /// `None` if it is malformed.
+    pub(super) fn read(self) -> Option<(Confirmation, MergeSide)> {
+        let side = if self.extension.has_stalled { MergeSide::Stalled } else { MergeSide::Running };
+        Some((self.message.try_into().ok()?, side))
+    }
+}
 
 /// The end of an activation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +39,7 @@ pub(super) struct Deactivation {
 /// What a [`DrainRequest`] asks for.
 pub(super) enum DrainQuery {
     Expedite(ActivationId),
+    Discard(Vec<ActivationId>),
     ShutdownStatus,
 }
 
@@ -29,7 +49,16 @@ impl DrainRequest {
         if self == STATUS_QUERY {
             return Some(DrainQuery::ShutdownStatus);
         }
-        self.activation.try_into().ok().map(DrainQuery::Expedite)
+        if self.outdated.is_empty() {
+            return self.activation.try_into().ok().map(DrainQuery::Expedite);
+        }
+        let outdated: Option<_> = self.outdated.into_iter().map(|activation| activation.try_into().ok()).collect();
+        outdated.map(DrainQuery::Discard)
+    }
+
+    pub(super) fn discard(activations: &[ActivationId]) -> Self {
+        let outdated: Vec<_> = activations.iter().map(|activation| activation.get()).collect();
+        Self { activation: outdated.first().copied().unwrap_or_default(), outdated }
     }
 }
 

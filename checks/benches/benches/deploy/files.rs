@@ -7,6 +7,8 @@ use std::path::Path;
 
 /// The file with the URL of PostgreSQL, if that is the storage backend.
 pub(crate) const DATABASE: &str = "database";
+/// The file whose presence makes the members those of `without_database.rs`.
+pub(crate) const NO_DATABASE: &str = "no-database";
 /// The file whose presence makes clients pay with idempotency keys.
 pub(crate) const KEYED: &str = "keyed";
 /// The file whose presence adds the load of `structs.rs`.

@@ -16,23 +16,29 @@ use std::sync::atomic::AtomicBool;
 use gristmill::{ClusterContext, Kind};
 use tokio::task::JoinHandle;
 
-pub(crate) use self::rooms::{audit_rooms, await_rooms, record_dropped_states};
+pub(crate) use self::rooms::{audit_rooms, await_rooms, record_dropped_states, visit_rooms};
 pub(crate) use self::singletons::{audit_singletons, await_singletons};
 use crate::report::Report;
 
 pub(crate) const IS_SUPPORTED: bool = true;
 
 pub(crate) fn kinds(directory: &Path) -> Vec<Kind> {
-    let mut kinds = vec![rooms::kind(directory), series::kind(), singletons::kind(directory)];
+    let mut kinds = memory_kinds(directory);
+    kinds.push(series::kind());
     kinds.extend(meters::kinds());
     kinds
+}
+
+/// Those that need no database.
+pub(crate) fn memory_kinds(directory: &Path) -> Vec<Kind> {
+    vec![rooms::kind(directory), singletons::kind(directory)]
 }
 
 /// Starts the load of a client. Each task checks its results after it is stopped.
 pub(crate) fn spawn(context: &ClusterContext, client: u64, stopped: &Arc<AtomicBool>) -> Vec<JoinHandle<Report>> {
     vec![
         tokio::spawn(meters::run(context.clone(), client, Arc::clone(stopped))),
-        tokio::spawn(rooms::run(context.clone(), Arc::clone(stopped))),
+        tokio::spawn(visit_rooms(context.clone(), Arc::clone(stopped))),
         tokio::spawn(series::run(context.clone(), client, Arc::clone(stopped))),
     ]
 }

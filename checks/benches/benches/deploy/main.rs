@@ -24,7 +24,8 @@
 //! Those that have [`atomic`] calls then make them. From 0.1.3 on, the run also checks write-behind, live topics,
 //! singletons, recurring calls and movable grains: see [`live`]. From 0.1.4 on, it checks [`cron`] series. From
 //! 0.1.5 on, both builds run job queues, children and pauses: see [`limits`]. Version 0.1.4 cannot run those, so a
-//! separate case checks that a rollback to it keeps the jobs in [`queues`].
+//! separate case checks that a rollback to it keeps the jobs in [`queues`]. Another upgrades a cluster
+//! [`without_database`].
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 mod alarm;
@@ -41,6 +42,7 @@ mod queues;
 mod report;
 mod structs;
 mod version;
+mod without_database;
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -51,7 +53,7 @@ use gristmill_benches::{OtherProcess, argument, run, say, setting, wanted};
 use prost::Message;
 
 use crate::client::GRAINS;
-use crate::files::{CRON, DATABASE, KEYED, LIMITS, LIVE, STRUCTS};
+use crate::files::{CRON, DATABASE, KEYED, LIMITS, LIVE, NO_DATABASE, STRUCTS};
 use crate::member::longest_drain;
 use crate::node::now;
 use crate::report::{Answer, Report, Unanswered, row};
@@ -88,6 +90,10 @@ struct Members {
 }
 
 impl Members {
+    const fn new(directory: PathBuf, programs: Vec<String>) -> Self {
+        Self { directory, programs, processes: VecDeque::new(), started: Vec::new(), ended: Vec::new() }
+    }
+
     /// Starts a member. Each program replaces all members of the previous one.
     fn start(&mut self, listen: &str) {
         let program = &self.programs[self.started.len() / MEMBERS % self.programs.len()];
@@ -168,9 +174,6 @@ fn calls_during<T>(
         std::fs::write(directory.join(DATABASE), url).unwrap();
     }
     let programs = programs();
-    let processes = VecDeque::new();
-    let started = Vec::new();
-    let ended = Vec::new();
     let is_keyed = url.is_some() && programs.len() > 1 && programs.iter().all(|program| protocol(program) > OLD);
     if is_keyed {
         std::fs::write(directory.join(KEYED), "").unwrap();
@@ -180,7 +183,7 @@ fn calls_during<T>(
             std::fs::write(directory.join(load), "").unwrap();
         }
     }
-    let mut members = Members { directory: directory.clone(), programs: programs.clone(), processes, started, ended };
+    let mut members = Members::new(directory.clone(), programs.clone());
     (0..MEMBERS).for_each(|index| members.start(&listen(index)));
     let [clients, callers] = [programs.len(), callers].map(|number| number.to_string());
     let started = programs.iter().enumerate().map(|(client, program)| {
@@ -285,14 +288,17 @@ fn quantile(times: &mut [f64], part: f64) -> f64 {
     times[((times.len() as f64 * part) as usize).min(times.len() - 1)]
 }
 
+/// One of ten. Its port is below those that the system assigns, so that no other connection takes it during a restart.
+fn fixed_address(index: usize) -> String {
+    format!("127.0.0.1:{}", 10_000 + (std::process::id() as usize % 2_000) * 10 + index)
+}
+
 /// Replaces the members one after the other, without a pause.
 fn rolling_restart(case: &str, stop_first: bool) {
     let database = run(database());
     let url = database.as_ref().map(|(_, url)| url.as_str());
     let until = now() + setting("LOOP_MS", 300_000) * 1_000;
-    // Below the ports that the system assigns, so that no other connection takes one while its member restarts.
-    let port = |index| 10_000 + (std::process::id() as usize % 2_000) * 10 + index;
-    let listen = |index| format!("127.0.0.1:{}", if stop_first { port(index) } else { 0 });
+    let listen = |index| if stop_first { fixed_address(index) } else { "127.0.0.1:0".to_owned() };
     let (report, replaced) = calls_during(case, CALLERS, url, listen, move |members| {
         let mut replaced = 0;
         let programs = members.programs.len();
@@ -380,6 +386,12 @@ fn main() {
             let words: Vec<_> = argument.split('\n').collect();
             let number = |word: &str| word.parse().unwrap();
             match words[..] {
+                [directory, "member", listen, ref seeds @ ..] if Path::new(directory).join(NO_DATABASE).exists() => {
+                    without_database::run_member(directory.as_ref(), listen, seeds).await
+                }
+                [directory, "room client", ref seeds @ ..] => {
+                    without_database::run_client(directory.as_ref(), seeds).await
+                }
                 [directory, "member", listen, ref seeds @ ..] => {
                     member::run(directory.as_ref(), listen, true, seeds).await
                 }
@@ -414,6 +426,13 @@ fn main() {
         && !supports(old, LIMITS)
     {
         queues::check_rollback(case, old, new);
+    }
+    let case = "rolling upgrade without a database";
+    if let [old, _] = &programs()[..]
+        && wanted(case)
+        && supports(old, LIVE)
+    {
+        without_database::check_upgrade(case, programs());
     }
     if wanted("join") {
         join("join");

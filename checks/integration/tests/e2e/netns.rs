@@ -1,6 +1,6 @@
 //! Each process runs in its own network namespace, which can lose packets or be unplugged.
 //!
-//! These tests need root and `ip`, and one needs `nft`. A test that lacks a prerequisite prints `skipped: …` and
+//! These tests need root and `ip`, and some need `nft`. A test that lacks a prerequisite prints `skipped: …` and
 //! passes, unless `GRISTMILL_REQUIRE_NETNS` is set.
 
 use std::path::Path;
@@ -13,9 +13,9 @@ use crate::PROGRAM;
 
 const FAST: &[&str] = &["--fast"];
 
-/// Runs a test with three settled members, each on its own host.
+/// Runs a test with three settled members, each on its own host. A fourth host is free.
 fn on_hosts(flags: &[&str], test: impl FnOnce(&Lab, [Node; 3])) {
-    let lab = match Lab::set_up(3) {
+    let lab = match Lab::set_up(4) {
         Ok(lab) => lab,
         Err(why) => return skip(&format!("no network namespaces: {why}")),
     };
@@ -96,6 +96,35 @@ fn vanished_host_is_detected() {
         let successor = start(lab, 3, &[], FAST);
         agree(&[&first, &second, &successor]);
         assert_none_died(&[&first, &second]);
+    });
+}
+
+/// As in a pod whose sidecar is not up yet, its connections are refused.
+#[test]
+#[ignore = "drill"]
+fn late_network_resets_no_grain_and_repeats_no_singleton() {
+    const GRAINS: usize = 40;
+
+    on_hosts(&["--movable"], |lab, [first, second, third]| {
+        let turns = || {
+            let answers = (0..GRAINS).map(|grain| first.ask(&format!("call {grain} 20000")).unwrap());
+            Vec::from_iter(answers.map(|answer| answer.split_once(' ').unwrap().1.parse::<u32>().unwrap()))
+        };
+        assert_eq!(turns(), [1; GRAINS]);
+        if let Err(why) = (1..=3).try_for_each(|host| lab.filter(host, &[4], "meta l4proto tcp reject with tcp reset"))
+        {
+            return skip(&why);
+        }
+        let late = start(lab, 4, &[], &["--movable", "--warm-up", "30", "--seed", &lab.address(4)]);
+        agree(&[&late]);
+        assert_eq!(turns(), [2; GRAINS]);
+        assert!(!late.lines().iter().any(|line| line.contains("ActivationStarted")), "{:?}", late.lines());
+
+        (1..=3).for_each(|host| lab.remove_filters(host));
+        agree(&[&first, &second, &third, &late]);
+        assert_eq!(turns(), [3; GRAINS]);
+        let has_moved = |grain| first.ask(&format!("where {grain}")) == Ok(late.address());
+        assert!((0..GRAINS).any(has_moved));
     });
 }
 

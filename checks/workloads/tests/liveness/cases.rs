@@ -13,7 +13,7 @@ const START: Duration = Duration::from_secs(3);
 
 fn scenario(rows_per_second: u32, healthy: Traffic, faults: Vec<Fault>, length: Duration) -> Scenario {
     let speed = Speed { rows_per_second, latency: Duration::from_millis(2), has_batches: true };
-    Scenario { members: 1, callers: Callers::Member, speed, healthy: vec![healthy], faults, length }
+    Scenario { healthy: vec![healthy], faults, length, ..Scenario::new(1, Callers::Member, speed) }
 }
 
 fn fault(kind: FaultKind, length: Duration) -> Fault {

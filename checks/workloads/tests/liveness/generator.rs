@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use gristmill_testkit::internal::Action;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
@@ -10,7 +11,8 @@ use rand::{RngExt as _, SeedableRng as _};
 use crate::database::QUERY_CONNECTIONS;
 use crate::form::{Flood, Form, Lazy};
 use crate::scenario::{
-    Arrivals, Callers, Delay, Fault, FaultKind, NEVER, RECOVERY, REPORT_RECOVERY, SECOND, Scenario, Speed, Traffic,
+    Arrivals, Callers, Delay, Deploy, Fault, FaultKind, NEVER, RECOVERY, REPORT_RECOVERY, SECOND, Scenario, Speed,
+    Traffic,
 };
 
 const HEALTHY: [Form; 16] = [
@@ -55,6 +57,16 @@ const FLOOD_TIMEOUT: Duration = Duration::from_secs(2);
 /// A brief fault begins this much later beside a flood.
 const FLOOD_ONSET: Duration = Duration::from_secs(4);
 
+const DEPLOYS: [Action; 4] = [Action::RollingRestart, Action::Surge, Action::ScaleOut, Action::RestartAll];
+const DEPLOYS_WITH_SEEDS: [Action; 3] = [Action::LateNetwork, Action::RecycledAddress, Action::ForeignSeed];
+
+/// The time that a member may need to leave, to join, or both.
+const MEMBER_CHANGE: Duration = Duration::from_secs(5);
+
+/// The same for all members at once. The longest warm-up exceeds it.
+const COLD_START: Duration = Duration::from_secs(10);
+const LONG_WARM_UP: Duration = Duration::from_secs(12);
+
 struct Generator {
     random: Xoshiro256PlusPlus,
     scenario: Scenario,
@@ -69,11 +81,14 @@ pub(crate) fn draw(seed: u64) -> Scenario {
         has_batches: random.random(),
     };
     let callers = if random.random_ratio(1, 3) { Callers::Client } else { Callers::Member };
-    let scenario =
-        Scenario { members, callers, speed, healthy: Vec::new(), faults: Vec::new(), length: Duration::ZERO };
-    let mut generator = Generator { random, scenario };
-    generator.add_healthy_traffic();
-    generator.add_faults();
+    let mut generator = Generator { random, scenario: Scenario::new(members, callers, speed) };
+    if seed % 8 == 2 {
+        generator.add_deploy();
+        generator.add_healthy_traffic();
+    } else {
+        generator.add_healthy_traffic();
+        generator.add_faults();
+    }
     generator.choose_timeouts();
     generator.choose_length();
     generator.scenario
@@ -159,6 +174,32 @@ impl Generator {
             let start = after_onset + self.milliseconds(3_000, 7_000);
             self.scenario.faults.push(Fault { kind, period: start..start + length });
         }
+    }
+
+    /// The callers run on a client, which no deploy restarts.
+    fn add_deploy(&mut self) {
+        self.scenario.members = self.random.random_range(3..=4);
+        self.scenario.callers = Callers::Client;
+        self.scenario.has_witness = self.random.random_ratio(1, 3);
+        self.scenario.warm_up = self.pick(&[Duration::ZERO, 2 * SECOND, LONG_WARM_UP]);
+
+        let Scenario { members, has_witness, warm_up, .. } = self.scenario;
+        let with_seeds = if has_witness { &[][..] } else { &DEPLOYS_WITH_SEEDS };
+        let action = self.pick(&[&DEPLOYS, with_seeds].concat());
+        let duration = self.milliseconds(1_000, 8_000);
+        let join = warm_up + MEMBER_CHANGE;
+        let length = match action {
+            // Members that start together have no warm-up.
+            Action::RestartAll => COLD_START,
+            Action::RollingRestart => join * members as u32,
+            Action::Surge => join * (members as u32 + 1) + MEMBER_CHANGE,
+            Action::ForeignSeed => join + MEMBER_CHANGE,
+            Action::ScaleOut => join + duration + MEMBER_CHANGE,
+            _ => join + duration + 3 * MEMBER_CHANGE,
+        };
+        let start = self.milliseconds(3_000, 7_000);
+        let kind = FaultKind::Deploy(Deploy { action, duration });
+        self.scenario.faults.push(Fault { kind, period: start..start + length });
     }
 
     fn lasting_fault(&mut self) -> FaultKind {

@@ -23,6 +23,8 @@ pub(crate) struct Records {
     pub(crate) calls: Vec<Call>,
     /// When each item of an import was done.
     pub(crate) imported: BTreeMap<String, Duration>,
+    /// When all members were ready after a deploy.
+    pub(crate) deployed: Option<Duration>,
     pub(crate) reports: Vec<Report>,
 }
 
@@ -85,6 +87,11 @@ impl Journal {
     pub(crate) fn complete_import(&self, item: &str) {
         let now = self.now();
         self.records().imported.entry(item.into()).or_insert(now);
+    }
+
+    pub(crate) fn complete_deploy(&self) {
+        let now = self.now();
+        self.records().deployed = Some(now);
     }
 
     pub(crate) fn report(&self, problems: Vec<Value>) {

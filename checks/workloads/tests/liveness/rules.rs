@@ -19,6 +19,7 @@ const RULES: &[(&str, Rule)] = &[
     ("isolation", calls::isolation),
     ("flood_is_shed", calls::flood_is_shed),
     ("background_progress", work::background_progress),
+    ("deploy_completes", work::deploy_completes),
     ("capacity_is_used", work::capacity_is_used),
     ("no_spinning", work::no_spinning),
     ("problem_has_a_cause", reports::problem_has_a_cause),
@@ -73,9 +74,8 @@ impl Observed<'_> {
                 let queries = traffic.per_second * f64::from(traffic.form.queries());
                 queries * time.as_secs_f64() > (QUERY_CONNECTIONS * self.scenario.members) as f64
             }
-            FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::LockedTable(_) | FaultKind::LockedRows(_) => {
-                false
-            }
+            FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::Deploy(_) => false,
+            FaultKind::LockedTable(_) | FaultKind::LockedRows(_) => false,
         }
     }
 }

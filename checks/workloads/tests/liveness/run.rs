@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use gristmill::{CallError, ClusterContext};
 use gristmill_testkit::World;
-use gristmill_testkit::internal::{Internals as _, Plan, Violation, search};
+use gristmill_testkit::internal::{Fault, Internals as _, Plan, Violation, search};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::sleep;
@@ -19,7 +19,7 @@ use crate::form::{Flood, Form, Lazy};
 use crate::grains::{MailerClient, TABLES, WorkerClient, kinds};
 use crate::journal::{Call, Journal};
 use crate::rules::{self, Observed};
-use crate::scenario::{Arrivals, Callers, FaultKind, NEVER, SECOND, Scenario, Stream, Traffic};
+use crate::scenario::{Arrivals, Callers, Deploy, FaultKind, NEVER, SECOND, Scenario, Stream, Traffic};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -60,7 +60,14 @@ pub(crate) fn run(scenario: &Scenario, seed: u64) -> Outcome {
             world.violate(rule, message);
         }
     };
-    let builder = if scenario.needs_tables() { World::builder().tables(TABLES) } else { World::builder() };
+    let warm_up = scenario.warm_up;
+    let mut builder = World::builder().configure(move |config| config.warm_up(warm_up));
+    if scenario.needs_tables() {
+        builder = builder.tables(TABLES);
+    }
+    if !scenario.has_witness {
+        builder = builder.without_witness();
+    }
     let run = search(builder, &body).run(&Plan::new(seed));
     let (timeline, calls) = seen.into_inner().unwrap();
     Outcome { trace: run.trace(), violation: run.violation, timeline, calls }
@@ -85,16 +92,23 @@ async fn perform<'a>(world: &World, scenario: &'a Scenario) -> Observed<'a> {
             join_all(senders.iter().map(|sender| sender.send(&context, &journal))).await;
         })
     };
-    let imports = join_all(scenario.faults.iter().map(async |fault| {
-        if let FaultKind::Import { items, has_jobs } = fault.kind {
+    let faults = join_all(scenario.faults.iter().map(async |fault| match fault.kind {
+        FaultKind::Import { items, has_jobs } => {
             sleep(fault.period.start).await;
             import(&client, items, has_jobs).await;
         }
+        FaultKind::Deploy(Deploy { action, duration }) => {
+            sleep(fault.period.start).await;
+            world.inject(Fault::new(action, 0, duration));
+            world.await_recovery().await;
+            journal.complete_deploy();
+        }
+        _ => {}
     }));
     tokio::select! {
         biased;
         () = observe(world, &journal, scenario) => {}
-        _ = async { tokio::join!(load, imports, std::future::pending::<()>()) } => {}
+        _ = async { tokio::join!(load, faults, std::future::pending::<()>()) } => {}
     }
     let mut records = journal.records().clone();
     records.calls.retain(|call| call.sent < scenario.length);

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use gristmill_testkit::internal::Action;
 use rand::{Rng, RngExt as _};
 
 use crate::form::{Form, Lazy};
@@ -22,6 +23,8 @@ pub(crate) const REPORT_RECOVERY: Duration = Duration::from_secs(25);
 #[derive(Debug, Clone)]
 pub(crate) struct Scenario {
     pub(crate) members: usize,
+    pub(crate) has_witness: bool,
+    pub(crate) warm_up: Duration,
     pub(crate) callers: Callers,
     pub(crate) speed: Speed,
     pub(crate) healthy: Vec<Traffic>,
@@ -85,6 +88,15 @@ pub(crate) enum FaultKind {
     Flood(Traffic),
     /// Durable calls reach this many new grains, which may then run a job.
     Import { items: u32, has_jobs: bool },
+    /// Members join or restart. The period is the time that this may take.
+    Deploy(Deploy),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Deploy {
+    pub(crate) action: Action,
+    /// That of the simulation's fault.
+    pub(crate) duration: Duration,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -103,6 +115,20 @@ pub(crate) struct Stream<'a> {
 }
 
 impl Scenario {
+    /// A cluster with a witness, and nothing to do.
+    pub(crate) const fn new(members: usize, callers: Callers, speed: Speed) -> Self {
+        Self {
+            members,
+            has_witness: true,
+            warm_up: Duration::ZERO,
+            callers,
+            speed,
+            healthy: Vec::new(),
+            faults: Vec::new(),
+            length: Duration::ZERO,
+        }
+    }
+
     /// The healthy ones come first.
     pub(crate) fn streams(&self) -> Vec<Stream<'_>> {
         let healthy = self.healthy.iter().map(|&traffic| Stream { traffic, fault: None });
@@ -179,7 +205,8 @@ impl Traffic {
 impl Fault {
     pub(crate) const fn traffic(&self) -> Option<Traffic> {
         match self.kind {
-            FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::LowCapacity(_) | FaultKind::Import { .. } => None,
+            FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::LowCapacity(_) => None,
+            FaultKind::Import { .. } | FaultKind::Deploy(_) => None,
             FaultKind::SlowQueries { traffic, .. }
             | FaultKind::LockedTable(traffic)
             | FaultKind::LockedRows(traffic)
@@ -189,7 +216,8 @@ impl Fault {
 
     pub(crate) const fn traffic_mut(&mut self) -> Option<&mut Traffic> {
         match &mut self.kind {
-            FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::LowCapacity(_) | FaultKind::Import { .. } => None,
+            FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::LowCapacity(_) => None,
+            FaultKind::Import { .. } | FaultKind::Deploy(_) => None,
             FaultKind::SlowQueries { traffic, .. }
             | FaultKind::LockedTable(traffic)
             | FaultKind::LockedRows(traffic)

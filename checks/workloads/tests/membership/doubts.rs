@@ -2,6 +2,7 @@
 
 mod credentials;
 mod predecessors;
+mod replacements;
 mod rooms;
 
 use std::time::Duration;

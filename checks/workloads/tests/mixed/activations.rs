@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use crate::caller::Caller;
 use crate::change::{Change, ChangeId, Grain};
+use crate::feature::Clusters::All;
 use crate::feature::{Feature, operation};
 
 pub(crate) const FEATURE: Feature = Feature {
     operations: &[],
-    final_operations: &[operation!(call_each_grain)],
+    final_operations: &[operation!(call_each_grain).on(All)],
     rules: rules::RULES,
     expected_counts: &["member: evicted while running", "member: rejoins", "member: ends a withdrawal"],
 };
@@ -20,7 +21,8 @@ pub(crate) const FEATURE: Feature = Feature {
 struct FinalCall(ChangeId);
 
 async fn call_each_grain(mut caller: Caller) {
-    for grain in Grain::STORED.into_iter().chain([Grain::Relay]) {
+    let with_database = [Grain::STORED.as_slice(), &[Grain::Relay]].concat();
+    for grain in if caller.setup.has_database() { with_database } else { Grain::WITHOUT_DATABASE.into() } {
         let change = Change { duration: Duration::ZERO, ..caller.change() };
         caller.call_with_retries(grain, &change).await;
         caller.recorder.record(FinalCall(change.id));

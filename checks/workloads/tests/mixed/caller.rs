@@ -14,6 +14,8 @@ use crate::setup::Setup;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 
 const IDS_PER_OPERATION: u32 = 100;
+/// Above the number of operations in a run.
+const FORK_OFFSET: u32 = 100;
 const KEYED_ATTEMPTS: usize = 3;
 
 pub(crate) struct Caller {
@@ -27,6 +29,7 @@ pub(crate) struct Caller {
     /// The metadata of its calls.
     pub(crate) tag: Option<u32>,
     ids: u32,
+    forks: u32,
 }
 
 /// A direct call or a one-way message has started.
@@ -90,7 +93,14 @@ impl Caller {
     ) -> Self {
         // Every other operation has no metadata, and must not see that of an earlier turn.
         let tag = operation.is_multiple_of(2).then_some(operation);
-        Self { context, recorder, setup, random, operation, tag, ids: 0 }
+        Self { context, recorder, setup, random, operation, tag, ids: 0, forks: 0 }
+    }
+
+    /// A caller for a part of the operation, with its own ids. That part sends its messages in no order with the others.
+    pub(crate) fn fork(&mut self) -> Self {
+        self.forks += 1;
+        let operation = self.operation + self.forks * FORK_OFFSET;
+        Self::new(self.context.clone(), self.recorder.clone(), self.setup, self.random.fork(), operation)
     }
 
     /// A number that is unique in the run, and independent of faults.
@@ -108,9 +118,11 @@ impl Caller {
         if self.random.one_in(4) { Grain::Tracker } else { self.any_ledger() }
     }
 
-    /// One that accepts durable calls and idempotency keys.
+    /// With a database, it accepts durable calls and idempotency keys.
     pub(crate) fn any_grain(&mut self) -> Grain {
-        if self.random.one_in(2) {
+        if !self.setup.has_database() {
+            self.random.pick(&Grain::WITHOUT_DATABASE)
+        } else if self.random.one_in(2) {
             self.random.pick(&[Grain::Profile, Grain::Tally, Grain::Relay, Grain::Tracker, Grain::Session, Grain::Room])
         } else {
             self.any_ledger()
@@ -171,7 +183,12 @@ impl Caller {
         }
     }
 
+    /// An idempotency key needs a database. Without one, this makes a single attempt.
     pub(crate) async fn call_with_retries(&self, target: Grain, change: &Change) {
+        if !self.setup.has_database() {
+            self.call(target, change, Mode::Plain, TIMEOUT).await;
+            return;
+        }
         for _ in 0..KEYED_ATTEMPTS {
             if self.call(target, change, Mode::Keyed, TIMEOUT).await {
                 return;

@@ -8,15 +8,16 @@ use tokio::time::sleep;
 
 use crate::caller::{Caller, Mode, TIMEOUT};
 use crate::change::Grain;
+use crate::feature::Clusters::All;
 use crate::feature::{Feature, operation};
 
 pub(crate) const FEATURE: Feature = Feature {
     operations: &[
-        operation!(call).weight(2).rarity(1),
-        operation!(call_with_short_deadline),
+        operation!(call).weight(2).rarity(1).on(All),
+        operation!(call_with_short_deadline).on(All),
         operation!(call_with_duplicates).weight(2),
-        operation!(send_in_sequence),
-        operation!(send_burst),
+        operation!(send_in_sequence).on(All),
+        operation!(send_burst).on(All),
     ],
     final_operations: &[],
     rules: rules::RULES,

@@ -134,6 +134,7 @@ impl Grain {
     pub(crate) const DELETABLE_LEDGER: Self = Self::Ledger(2);
     pub(crate) const LEDGERS: [Self; 3] = [Self::Ledger(0), Self::Ledger(1), Self::Ledger(2)];
     pub(crate) const MOVABLE: [Self; 2] = [Self::Room, Self::Lobby];
+    pub(crate) const WITHOUT_DATABASE: [Self; 3] = [Self::Room, Self::Lobby, Self::Till];
     pub(crate) const STORED: [Self; 7] =
         [Self::Ledger(0), Self::Ledger(1), Self::Ledger(2), Self::Profile, Self::Tally, Self::Tracker, Self::Session];
     pub(crate) const SUBSCRIBERS: [Self; 5] =

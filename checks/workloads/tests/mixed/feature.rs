@@ -4,6 +4,7 @@ use futures_util::future::BoxFuture;
 
 use crate::caller::Caller;
 use crate::history::History;
+use crate::setup::Setup;
 
 pub(crate) struct Feature {
     /// A run draws from a random subset of these. They run concurrently and under faults, on the client or a member.
@@ -21,7 +22,16 @@ pub(crate) struct Operation {
     pub(crate) weight: usize,
     /// One in this many runs enables it.
     pub(crate) rarity: usize,
+    pub(crate) clusters: Clusters,
     pub(crate) run: fn(Caller) -> BoxFuture<'static, ()>,
+}
+
+/// Where an operation runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Clusters {
+    WithDatabase,
+    WithoutDatabase,
+    All,
 }
 
 pub(crate) struct Rule {
@@ -40,6 +50,14 @@ impl Operation {
     pub(crate) const fn rarity(self, rarity: usize) -> Self {
         Self { rarity, ..self }
     }
+
+    pub(crate) const fn on(self, clusters: Clusters) -> Self {
+        Self { clusters, ..self }
+    }
+
+    pub(crate) fn suits(&self, setup: Setup) -> bool {
+        self.clusters == Clusters::All || setup.has_database() == (self.clusters == Clusters::WithDatabase)
+    }
 }
 
 /// Makes an [`Operation`] of an `async fn(Caller)`.
@@ -49,6 +67,7 @@ macro_rules! operation {
             name: concat!("operation: ", stringify!($function)),
             weight: 1,
             rarity: 2,
+            clusters: $crate::feature::Clusters::WithDatabase,
             run: |caller| Box::pin($function(caller)),
         }
     };

@@ -65,7 +65,12 @@ pub(crate) fn next_version(recorder: &Recorder, setup: Setup) -> Vec<Kind> {
 
 fn with_common_kinds(versioned: [Kind; 2], recorder: &Recorder, setup: Setup) -> Vec<Kind> {
     let till = Till(recorder.clone());
-    let common = [
+    let in_memory = [
+        Kind::actor("till", move || till.clone()).idle_after(IDLE_TIMEOUT),
+        room(recorder).turn_timeout(room::TURN_TIMEOUT),
+        lobby(recorder).idle_after(2 * IDLE_TIMEOUT),
+    ];
+    let with_database = [
         Kind::with::<Ledger>(recorder.clone()).intercept(check_tag).idle_after(IDLE_TIMEOUT),
         Kind::with::<Relay>(recorder.clone()),
         Kind::of::<Meter>(),
@@ -74,11 +79,9 @@ fn with_common_kinds(versioned: [Kind; 2], recorder: &Recorder, setup: Setup) ->
         Kind::with::<Tracker>(recorder.clone()).write_behind_delay(WRITE_BEHIND_DELAY).idle_after(IDLE_TIMEOUT),
         Kind::with::<Session>(recorder.clone()).idle_after(IDLE_TIMEOUT),
         Kind::with::<Batcher>(recorder.clone()).local().idle_after(IDLE_TIMEOUT),
-        Kind::actor("till", move || till.clone()).idle_after(IDLE_TIMEOUT),
-        room(recorder).turn_timeout(room::TURN_TIMEOUT),
-        lobby(recorder).idle_after(2 * IDLE_TIMEOUT),
     ];
-    common.into_iter().chain(versioned).map(|kind| setup.configure(kind)).collect()
+    let with_database = with_database.into_iter().chain(versioned).filter(|_| setup.has_database());
+    with_database.chain(in_memory).map(|kind| setup.configure(kind)).collect()
 }
 
 fn tally(recorder: &Recorder) -> Kind {

@@ -68,9 +68,11 @@ pub(crate) struct Committed<'a> {
 
 impl History {
     pub(crate) async fn read(recorder: &Recorder, setup: Setup, unfinished: Unfinished) -> Self {
-        let database = recorder.world.database().unwrap();
         let all_keys = [0].as_slice()..[u8::MAX].as_slice();
-        let remaining_rows = database.scan(all_keys, Order::Ascending, i32::MAX as usize).await.unwrap();
+        let remaining_rows = match recorder.world.database() {
+            Some(database) => database.scan(all_keys, Order::Ascending, i32::MAX as usize).await.unwrap(),
+            None => Vec::new(),
+        };
 
         let events: Vec<_> = recorder.world.history_from(0).into_iter().enumerate().map(observed_event).collect();
         let commits: Vec<_> = events.iter().filter_map(AppliedCommit::of).collect();

@@ -28,6 +28,7 @@ mod durable_calls;
 mod followers;
 mod hooks;
 mod jobs;
+mod joins;
 mod liveness;
 mod memory;
 mod metadata;

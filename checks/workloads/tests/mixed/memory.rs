@@ -10,12 +10,13 @@ use tokio::time::sleep;
 pub(crate) use self::transit::{MAX_TRANSIT, lacks_a_host, lacks_a_host_that_joined};
 use crate::caller::{Caller, Mode, TIMEOUT};
 use crate::change::Grain;
+use crate::feature::Clusters::All;
 use crate::feature::{Feature, operation};
 use crate::metrics::Probe;
 
 pub(crate) const FEATURE: Feature = Feature {
     operations: &[operation!(change_in_memory).weight(4), operation!(change_and_deactivate)],
-    final_operations: &[operation!(read_metrics)],
+    final_operations: &[operation!(read_metrics).on(All)],
     rules: rules::RULES,
     expected_counts: &[
         "loss: Tracker, Crash",

@@ -10,19 +10,20 @@ use tokio::time::sleep;
 
 use crate::caller::{Caller, Mode, TIMEOUT};
 use crate::change::{Effect, Grain};
+use crate::feature::Clusters::All;
 use crate::feature::{Feature, operation};
 use crate::grains::movable::StartsFail;
 use crate::operator::drain_and_host;
 
 pub(crate) const FEATURE: Feature = Feature {
     operations: &[
-        operation!(play).weight(2).rarity(1),
-        operation!(play_during_a_drain).rarity(4),
+        operation!(play).weight(2).rarity(1).on(All),
+        operation!(play_during_a_drain).rarity(4).on(All),
         operation!(move_during_an_outage).rarity(6),
         operation!(disturb_an_outage).rarity(6),
-        operation!(move_while_starts_fail).rarity(6),
+        operation!(move_while_starts_fail).rarity(6).on(All),
     ],
-    final_operations: &[operation!(call_movable_grains)],
+    final_operations: &[operation!(call_movable_grains).on(All)],
     rules: rules::RULES,
     expected_counts: &[
         "move: Room",
@@ -88,10 +89,10 @@ async fn disturb_an_outage(mut caller: Caller) {
 }
 
 /// Gives each grain that can move something to lose.
-async fn change_all(caller: &mut Caller) {
+pub(crate) async fn change_all(caller: &mut Caller) {
     let start = caller.unreliable_change().with(Effect::StartTimer(caller.random.milliseconds(50..600)));
     caller.submit(Grain::Room, &start).await;
-    for target in [Grain::Lobby, Grain::Tracker] {
+    for target in [Grain::Lobby].into_iter().chain(caller.setup.has_database().then_some(Grain::Tracker)) {
         let change = caller.change();
         caller.call(target, &change, Mode::Plain, TIMEOUT).await;
     }

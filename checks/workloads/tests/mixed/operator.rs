@@ -11,14 +11,15 @@ use tokio::time::{sleep, timeout};
 
 use crate::caller::{Caller, TIMEOUT};
 use crate::change::ChangeId;
+use crate::feature::Clusters::All;
 use crate::feature::{Feature, operation};
 use crate::history::History;
 use crate::recorder::Moment;
 
 pub(crate) const FEATURE: Feature = Feature {
     operations: &[
-        operation!(drain_and_host).rarity(4),
-        operation!(deactivate).weight(2),
+        operation!(drain_and_host).rarity(4).on(All),
+        operation!(deactivate).weight(2).on(All),
         operation!(retry).weight(2),
         operation!(discard).rarity(3),
     ],

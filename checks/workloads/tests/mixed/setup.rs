@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use gristmill::OnEviction::{self, Rejoin, Stop};
 use gristmill::{Kind, Shutdown};
-use gristmill_testkit::internal::with_limited_database;
+use gristmill_testkit::internal::{with_limited_database, with_troubled_joins};
 use gristmill_testkit::{World, WorldBuilder};
 
-use self::Database::{Memory, Sqlite};
+use self::Database::{Absent, Memory, Sqlite};
 use self::Membership::{Majority, Witness};
 use crate::change::Grain;
 
@@ -20,12 +20,16 @@ const SMALL_BUDGET: Option<usize> = Some(14_000);
 /// Longer than a member of a crash loop runs.
 const WARM_UP: Duration = Duration::from_millis(1_500);
 
+/// Longer than a late network takes.
+const LONG_WARM_UP: Duration = Duration::from_secs(12);
+
 const GRACE_PERIOD: Duration = Duration::from_secs(8);
 
 /// A seed selects one by its remainder.
-pub(crate) const SETUPS: [Setup; 9] = [
+pub(crate) const SETUPS: [Setup; 12] = [
     Setup { singleton: Some(Grain::Session), waits_for_successor: true, ..Setup::new(3, Witness, Stop) },
     Setup { database: Sqlite, singleton: Some(Grain::Room), warm_up: WARM_UP, ..Setup::new(2, Witness, Rejoin) },
+    Setup { singleton: Some(Grain::Room), warm_up: LONG_WARM_UP, ..Setup::without_database(3, Stop) },
     Setup { limit: NonZeroUsize::new(2), has_long_faults: true, ..Setup::new(3, Majority, Rejoin) },
     Setup { limit: NonZeroUsize::new(1), has_long_faults: true, ..Setup::new(2, Witness, Stop) },
     Setup { has_long_faults: true, warm_up: WARM_UP, waits_for_successor: true, ..Setup::new(3, Witness, Rejoin) },
@@ -38,6 +42,8 @@ pub(crate) const SETUPS: [Setup; 9] = [
         ..Setup::new(3, Majority, Stop)
     },
     Setup { limit: NonZeroUsize::new(2), memory_budget: SMALL_BUDGET, ..Setup::new(2, Witness, Rejoin) },
+    Setup { has_long_faults: true, ..Setup::without_database(3, Rejoin) },
+    Setup { singleton: Some(Grain::Till), waits_for_successor: true, ..Setup::without_database(4, Stop) },
 ];
 
 #[derive(Debug, Clone, Copy)]
@@ -66,6 +72,7 @@ pub(crate) enum Membership {
 pub(crate) enum Database {
     Memory,
     Sqlite,
+    Absent,
 }
 
 impl Setup {
@@ -82,6 +89,14 @@ impl Setup {
             warm_up: Duration::ZERO,
             waits_for_successor: false,
         }
+    }
+
+    const fn without_database(members: usize, on_eviction: OnEviction) -> Self {
+        Self { database: Absent, ..Self::new(members, Majority, on_eviction) }
+    }
+
+    pub(crate) fn has_database(self) -> bool {
+        self.database != Absent
     }
 
     pub(crate) const fn index_of(seed: u64) -> usize {
@@ -104,9 +119,11 @@ impl Setup {
         if self.membership == Majority {
             builder = builder.without_witness();
         }
-        if self.database == Sqlite {
-            builder = builder.tables(TABLES);
-        }
+        builder = match self.database {
+            Memory => builder,
+            Sqlite => builder.tables(TABLES),
+            Absent => with_troubled_joins(builder.without_database()),
+        };
         if let Some(bytes) = self.memory_budget {
             builder = builder.configure(move |config| config.memory_budget(bytes));
         }

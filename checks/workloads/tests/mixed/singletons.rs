@@ -5,12 +5,13 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::caller::Caller;
+use crate::feature::Clusters::All;
 use crate::feature::{Feature, Verdict, ensure, operation, rules};
 use crate::history::History;
 
 pub(crate) const FEATURE: Feature = Feature {
     operations: &[],
-    final_operations: &[operation!(await_singleton)],
+    final_operations: &[operation!(await_singleton).on(All)],
     rules: rules![singleton_is_active_without_a_caller],
     expected_counts: &["singleton: active"],
 };

@@ -43,6 +43,20 @@ const FEATURES: &[Feature] = &[
     crate::operator::FEATURE,
     crate::hooks::FEATURE,
     crate::timers::FEATURE,
+    crate::joins::FEATURE,
+    crate::activations::FEATURE,
+    crate::moves::FEATURE,
+    crate::memory::FEATURE,
+];
+
+/// The rules of the others need their final operations, and so a database.
+const FEATURES_WITHOUT_DATABASE: &[Feature] = &[
+    crate::singletons::FEATURE,
+    crate::turns::FEATURE,
+    crate::calls::FEATURE,
+    crate::metadata::FEATURE,
+    crate::operator::FEATURE,
+    crate::joins::FEATURE,
     crate::activations::FEATURE,
     crate::moves::FEATURE,
     crate::memory::FEATURE,
@@ -80,7 +94,9 @@ pub(crate) async fn run(world: &World, setup: Setup, counts: Counts) {
 
     let history = History::read(&workload.recorder, setup, unfinished).await;
     let only = only_rule();
-    for rule in rules().filter(|rule| only.as_ref().is_none_or(|only| only == rule.name)) {
+    let features = if setup.has_database() { FEATURES } else { FEATURES_WITHOUT_DATABASE };
+    let rules = features.iter().flat_map(|feature| feature.rules);
+    for rule in rules.filter(|rule| only.as_ref().is_none_or(|only| only == rule.name)) {
         if let Err(message) = (rule.check)(&history) {
             return world.violate(rule.name, message);
         }
@@ -110,7 +126,8 @@ fn operations() -> impl Iterator<Item = &'static Operation> {
 impl Workload {
     async fn run_operations(&mut self) {
         // With a subset, the same few features meet repeatedly (Groce et al., "Swarm Testing", 2012).
-        let enabled = operations().filter(|operation| self.random.one_in(operation.rarity));
+        let suitable = operations().filter(|operation| operation.suits(self.setup));
+        let enabled = suitable.filter(|operation| self.random.one_in(operation.rarity));
         let weighted: Vec<_> = enabled.flat_map(|operation| repeat_n(operation, operation.weight)).collect();
 
         let mut running = Vec::new();
@@ -141,7 +158,8 @@ impl Workload {
     }
 
     async fn run_final_operations(&mut self) {
-        for operation in FEATURES.iter().flat_map(|feature| feature.final_operations) {
+        let setup = self.setup;
+        for operation in FEATURES.iter().flat_map(|feature| feature.final_operations).filter(|it| it.suits(setup)) {
             (operation.run)(self.next_caller()).await;
         }
     }

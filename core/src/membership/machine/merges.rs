@@ -5,6 +5,7 @@ use gristmill_messages::MemberId;
 use super::Membership;
 use crate::member::MemberStatus;
 use crate::membership::config::Downing;
+use crate::membership::partition::lease::await_merge;
 use crate::membership::table::Merged;
 use crate::membership::table::record::Stage;
 
@@ -25,6 +26,10 @@ impl Membership {
         if is_merge && self.cx.may_run_grains() {
             self.has_merged = true;
             self.is_founder = false;
+            if self.awaits_merge() {
+                // The handover needs that time to find the grains that the other cluster runs.
+                await_merge(&mut self.cx);
+            }
         }
     }
 }

@@ -40,8 +40,8 @@ impl Membership {
                 }
             }
             Task::Gossip => self.cx.gossip(),
-            // Collected changes and withheld kinds are published after this input.
-            Task::Topology | Task::WarmUp => {}
+            // Collected changes, withheld kinds and the lease are published after this input.
+            Task::Topology | Task::WarmUp | Task::Resume => {}
             Task::JoinRetry => self.joining.retry(&mut self.cx),
             Task::JoinDeadline => {
                 let progress = self.witness_deadline().unwrap_or_else(|| self.joining.deadline(&mut self.cx));

@@ -21,7 +21,9 @@
 //!   If too many have, it stops as if it were cut off. Those that have begun to leave do not count.
 //! - A node that is a majority by itself may have been replaced too, by seeds that have formed a new cluster. If it
 //!   [keeps memory](crate::membership::Membership::keep_memory) and no member answers, it waits briefly, and stops if
-//!   such a cluster contacts it. A merge would bring its older state back, or cost that cluster its memory.
+//!   such a cluster contacts it. With a storage backend, a merge would cost that cluster its memory.
+//! - Any other majority may have been replaced in the same way. Without a storage backend, its members therefore start
+//!   no turn until such a cluster has had time to merge with them. That cluster then has the newer state of each grain.
 //!
 //! If the lease expired longer ago than members remember the dead, the node omits its own record from all messages.
 //! Otherwise members that have forgotten its death would treat it as a new member, and its old activations would run
@@ -139,9 +141,15 @@ impl Lease {
             expiry.answered.insert(from);
         }
         if self.is_heard(partition, cx) {
-            self.expiry = None;
-            self.extend(self.mark.at, detector, cx);
+            self.renew(detector, cx);
         }
+    }
+
+    fn renew(&mut self, detector: &Detector, cx: &mut Context) {
+        if self.expiry.take().is_some() && pauses_after_stall(cx) {
+            await_merge(cx);
+        }
+        self.extend(self.mark.at, detector, cx);
     }
 
     /// Whether an ack renews the lease. It does not on the minority side of a partition, which the majority cannot
@@ -178,8 +186,7 @@ impl Lease {
             }
             None => cx.random_members(Self::RENEWAL_FANOUT, |_| true),
             Some(_) if self.is_heard(partition, cx) => {
-                self.expiry = None;
-                self.extend(self.mark.at, detector, cx);
+                self.renew(detector, cx);
                 return Ok(());
             }
             Some(expiry)
@@ -200,6 +207,20 @@ impl Lease {
         cx.timers.schedule(Task::Lease, cx.now + cx.config.probe_timeout);
         Ok(())
     }
+}
+
+fn pauses_after_stall(cx: &Context) -> bool {
+    cx.lacks_storage && cx.config.downing != Downing::Off
+}
+
+/// Whether this node has stalled, and starts no turn until it may have merged.
+pub(crate) fn awaits_merge(cx: &Context) -> bool {
+    cx.may_be_evicted && pauses_after_stall(cx) || cx.timers.deadline(Task::Resume).is_some()
+}
+
+/// Begins or extends the pause after a stall.
+pub(crate) fn await_merge(cx: &mut Context) {
+    cx.timers.schedule(Task::Resume, cx.now + cx.config.contact_time(cx.table.size()));
 }
 
 impl Expiry {

@@ -57,8 +57,19 @@ impl Activations {
         for activation in self.table.activations_where(|slot| slot.is_parked() && is_selected(slot)) {
             self.discard_parcel(activation, out);
         }
-        let activations = self.table.activations_where(|slot| !slot.is_parked() && is_selected(slot));
+        self.discard_activations(now, self.table.activations_where(is_selected), out);
+        self.settle(now, out);
+    }
 
+    /// Ignores those that have ended, or are parked.
+    pub(super) fn discard_activations(
+        &mut self,
+        now: Timestamp,
+        mut activations: Vec<ActivationId>,
+        out: &mut ActivationsOut,
+    ) {
+        activations.retain(|activation| self.has_grain(*activation));
+        activations.sort_unstable();
         for activation in &activations {
             let was_queued = self.queue_of(*activation).is_some_and(|queue| queue.expedite(*activation));
             self.exempt_from_pacing(*activation);
@@ -69,7 +80,6 @@ impl Activations {
             out.effect(Effect::Drain(*activation, DeactivationReason::Discarded).into());
         }
         out.event(InternalEvent::Discarded(activations.len()));
-        self.settle(now, out);
     }
 
     /// Begins or queues a drain, unless the grain is already draining.

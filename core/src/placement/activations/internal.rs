@@ -7,7 +7,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, TopologyVersion};
+use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, TopologyHash, TopologyVersion};
 
 use super::{Effect, Event, Input};
 use crate::member::KindName;
@@ -68,7 +68,11 @@ pub enum InternalInput {
     },
     /// Two clusters have merged. Nothing is activated until every member has confirmed the topology with this version,
     /// or a later one.
-    RestartHandover(TopologyVersion),
+    RestartHandover(TopologyVersion, MergeSide),
+    /// Precedes the confirmation of this topology by a member whose side is [`MergeSide::Stalled`].
+    PeerStalled(MemberId, TopologyHash),
+    /// The [request](InternalEffect::RequestDiscard) of another member.
+    DiscardRequested(Vec<ActivationId>),
     /// Like [`Input::Ended`] or [`Input::ActivationFailed`], for an activation that leaves a parcel.
     Parked(ActivationId, Result<DeactivationReason, Unresolved>, SealedParcel),
     /// Like [`Input::Halt`]. The grains are stopped with the cause of the first halt.
@@ -79,6 +83,15 @@ pub enum InternalInput {
     FetchRequested(FetchQuery),
     /// The outcome of an [`InternalEffect::Fetch`]; `None` after a failure.
     Fetched(MemberId, Option<FetchReply>),
+}
+
+/// What a member has done while another cluster ran.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MergeSide {
+    /// It may have served its grains.
+    Running,
+    /// It has stalled, and has started no turn since.
+    Stalled,
 }
 
 /// Any action for the driver to perform.
@@ -95,6 +108,14 @@ pub enum InternalEffect {
         hash: u64,
         /// The activation on that member.
         activation: ActivationId,
+    },
+    /// After a merge, this node runs the grains of these activations too, and keeps its own. If the request is lost,
+    /// they move here, and their parcels are dropped.
+    RequestDiscard {
+        /// The member that has listed them as running.
+        member: MemberId,
+        /// The activations on that member.
+        activations: Vec<ActivationId>,
     },
     /// A request waits for this draining activation. If its [`Effect::Drain`] is still queued, it should run now.
     Expedite(ActivationId, DeactivationReason),
@@ -114,7 +135,7 @@ pub enum InternalEffect {
 pub enum InternalEvent {
     /// An event of the public API.
     Public(Event),
-    /// An [`InternalInput::Discard`] has applied to this many activations, possibly none.
+    /// This many activations were discarded, possibly none.
     Discarded(usize),
     /// The grains that fail to start from their parcels have changed.
     FailedArrivals(Option<FailedArrivals>),

@@ -17,6 +17,9 @@ use crate::time::Timestamp;
 const RETRY_STEP: Duration = Duration::from_millis(500);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
+/// How long a parcel waits after its last owner has gone, while other members are up.
+pub(super) const ANNOUNCEMENT_TIME: Duration = Duration::from_secs(1);
+
 impl Activations {
     /// Takes the parcel from which the activation of an [`Effect::Spawn`] starts. If the start fails, the driver may
     /// [park](super::InternalInput::Parked) it again.
@@ -116,6 +119,7 @@ impl Activations {
             Some(owner) if owner.kinds.contains(MARKER) => self.parcels.keep_for(now, owner.id, activation),
             Some(_) => self.drop_parcel(activation, DropCause::OlderOwner, out),
             None if self.may_get_host() => {}
+            None if self.may_end_warm_up(now) => self.parcels.retry_at(now + RETRY_STEP, activation),
             None => self.drop_parcel(activation, DropCause::NoOwner, out),
         }
     }
@@ -123,6 +127,11 @@ impl Activations {
     /// Without a member that is up, a new host would wait for this node to leave, or form another cluster.
     fn may_get_host(&self) -> bool {
         self.awaits_host && !self.rendezvous.topology().members().is_empty()
+    }
+
+    /// A member in its warm-up announces a kind once it has learned that the last other host is gone.
+    fn may_end_warm_up(&self, now: Timestamp) -> bool {
+        !self.rendezvous.topology().members().is_empty() && self.handover.since_change(now) < ANNOUNCEMENT_TIME
     }
 
     pub(super) fn set_awaits_host(&mut self, now: Timestamp, awaits_host: bool, out: &mut ActivationsOut) {
@@ -206,7 +215,11 @@ impl Activations {
             self.drop_parcel(activation, DropCause::NotFetched, out);
         }
         while let Some(activation) = self.parcels.take_due_retry(now) {
-            self.resume(activation, out);
+            if self.table.of_activation(activation).is_some_and(|slot| self.may_host(&slot.identity.kind, slot.hash)) {
+                self.resume(activation, out);
+            } else {
+                self.route_parcel(now, activation, out);
+            }
         }
     }
 }

@@ -8,6 +8,7 @@ use gristmill_messages::{ActivationEpoch, TopologyVersion};
 use proptest::prelude::*;
 
 mod bulk;
+mod merge;
 mod moves;
 mod pacing;
 
@@ -123,7 +124,7 @@ impl DirectoryNode {
     /// The effects of restarting the handover, without timers.
     fn restart_handover(&mut self, version: u64) -> Vec<Effect> {
         let mut out = Outbox::new();
-        let input = InternalInput::RestartHandover(TopologyVersion::new(version));
+        let input = InternalInput::RestartHandover(TopologyVersion::new(version), MergeSide::Running);
         self.activations.handle_internal(self.now, input, &mut out);
         bulk::Output::of(out).effects
     }

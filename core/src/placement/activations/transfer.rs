@@ -10,6 +10,7 @@ use gristmill_messages::{ActivationId, MemberId};
 use super::internal::{ActivationsOut, InternalEffect};
 use super::{Activations, DirectoryPhase};
 use crate::outbox::RequestId;
+use crate::placement::DeactivationReason;
 use crate::placement::handover::ListingVersion;
 use crate::placement::moves::{FetchQuery, FetchReply, MARKER, Offer};
 use crate::time::Timestamp;
@@ -122,7 +123,10 @@ impl Activations {
         let mut accepted = Vec::new();
         for Offer { activation, identity, parcel, has_failed } in offers {
             let hash = identity.stable_hash();
-            if self.may_host(&identity.kind, hash) && self.handover.is_listed(holder, hash, activation) {
+            // The parcel replaces a discarded activation, once that has stopped.
+            let own_reason = self.table.of_identity(&identity).and_then(|slot| slot.state.drain_reason());
+            let is_ready = own_reason != Some(DeactivationReason::Discarded);
+            if is_ready && self.may_host(&identity.kind, hash) && self.handover.is_listed(holder, hash, activation) {
                 if !has_failed {
                     self.arrivals.take_over(hash, holder, self.rendezvous.topology());
                 }

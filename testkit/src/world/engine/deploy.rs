@@ -3,12 +3,16 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::world::fault::CRASHES_OF_A_LOOP;
+use crate::world::fault::{Action, CRASHES_OF_A_LOOP, Fault};
 use crate::world::history::Version;
 use crate::world::host::SPARE_HOSTS;
+use crate::world::node::CLUSTER_NAME;
 
 /// The time from a crash of a crash loop to the next start.
-pub(super) const CRASH_BACKOFF: Duration = Duration::from_millis(500);
+const CRASH_BACKOFF: Duration = Duration::from_millis(500);
+
+/// Long enough for the members to contact an address several times, or to merge with the cluster there.
+const CONTACT_TIME: Duration = Duration::from_secs(3);
 
 /// The members that a deploy replaces or adds.
 #[derive(Debug, Clone, Copy)]
@@ -24,6 +28,12 @@ pub(super) enum Rollout {
     ScaleOut(Duration),
     /// An extra member crashes this long after each start.
     CrashLoop(Duration),
+    /// An extra member has no network for this time, like a pod whose sidecar starts late.
+    LateNetwork(Duration),
+    /// An extra member joins and leaves. After this time, a second cluster has a member at its address.
+    RecycledAddress(Duration),
+    /// An extra member has the address of a cluster with another name among its seeds.
+    ForeignSeed,
 }
 
 /// Each range has numbers of hosts.
@@ -34,7 +44,12 @@ pub(super) enum Step {
     /// `None` is the version of the first member.
     Add(Range<usize>, Option<Version>),
     Remove(Range<usize>),
-    Crash(usize),
+    Inject(Fault),
+    /// Lists the first host of the second cluster as a seed of this one, or of none.
+    ListForeignSeed(Option<usize>),
+    /// Starts a member of the second cluster, with this name. Without a number, it runs on that cluster's first host.
+    StartNeighbor(&'static str, Option<usize>),
+    StopNeighbors,
     Sleep(Duration),
     AwaitStart(Range<usize>),
     AwaitReady(Range<usize>),
@@ -67,9 +82,29 @@ impl Rollout {
                 let mut steps = vec![Step::Add(spare(), version)];
                 for _ in 0..CRASHES_OF_A_LOOP {
                     steps.extend([Step::AwaitStart(spare()), Step::Sleep(uptime)]);
-                    steps.extend([Step::Crash(members), Step::Sleep(CRASH_BACKOFF)]);
+                    steps.extend([
+                        Step::Inject(Fault::new(Action::Crash, members, CRASH_BACKOFF)),
+                        Step::Sleep(CRASH_BACKOFF),
+                    ]);
                 }
                 [steps, remove(spare())].concat()
+            }
+            Self::LateNetwork(delay) => {
+                let start = [Step::Inject(Fault::new(Action::RefuseAll, members, delay)), Step::Add(spare(), version)];
+                let merge = [Step::Sleep(delay + CONTACT_TIME), Step::AwaitReady(spare())];
+                [&start, &merge, remove(spare()).as_slice()].concat()
+            }
+            Self::RecycledAddress(delay) => {
+                // A member that is still joining trusts the seeds with which it has started.
+                let release = vec![Step::StartNeighbor(CLUSTER_NAME, None), Step::AwaitReady(0..members)];
+                let reuse = vec![Step::Sleep(delay), Step::StartNeighbor(CLUSTER_NAME, Some(members))];
+                let end = vec![Step::Sleep(CONTACT_TIME), Step::StopNeighbors];
+                [add(spare()), remove(spare()), release, reuse, end].concat()
+            }
+            Self::ForeignSeed => {
+                let list = vec![Step::StartNeighbor("other", None), Step::ListForeignSeed(Some(members))];
+                let end = vec![Step::ListForeignSeed(None), Step::StopNeighbors];
+                [list, add(spare()), remove(spare()), end].concat()
             }
         }
     }

@@ -72,6 +72,7 @@ impl BeginningFault<'_> {
             }
             Action::CutLink => self.shared.lock().network.cut(host, self.fault.peer(), self.last_for(duration)),
             Action::RefuseLink => self.shared.lock().network.refuse(host, self.fault.peer(), self.last_for(duration)),
+            Action::RefuseAll => self.refuse_all(),
             Action::HangDataLane => self.shared.lock().network.hang(host, self.fault.peer(), self.last_for(duration)),
             Action::SlowNetwork => self.shared.lock().network.slow_down(host, self.last_for(duration)),
             Action::ResetConnections => self.shared.lock().network.reset_connections(host),
@@ -105,6 +106,9 @@ impl BeginningFault<'_> {
             Action::ScaleOut => self.supervisor.deploy(Rollout::ScaleOut(duration), None),
             Action::ReplaceAll => self.supervisor.deploy(Rollout::ReplaceAll(duration), None),
             Action::CrashLoop => self.supervisor.deploy(Rollout::CrashLoop(duration), None),
+            Action::LateNetwork => self.supervisor.deploy(Rollout::LateNetwork(duration), None),
+            Action::RecycledAddress => self.supervisor.deploy(Rollout::RecycledAddress(duration), None),
+            Action::ForeignSeed => self.supervisor.deploy(Rollout::ForeignSeed, None),
         }
     }
 
@@ -138,6 +142,17 @@ impl BeginningFault<'_> {
         let mut state = self.shared.lock();
         state.network.cut(host, other, until);
         state.network.cut(other, host, until);
+    }
+
+    fn refuse_all(&mut self) {
+        let host = Host::Member(self.fault.member);
+        let until = self.last_for(self.fault.duration);
+        let network = &mut self.shared.lock().network;
+        let all = self.supervisor.members.iter().map(|member| member.host).chain([Host::Client]);
+        for other in all.filter(|other| *other != host) {
+            network.refuse(host, other, until);
+            network.refuse(other, host, until);
+        }
     }
 
     fn skew(&mut self, direction: Direction) {

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use gristmill::{ClusterContext, Kind};
 
-use super::deploy::{CRASH_BACKOFF, Rollout, Step};
+use super::deploy::{Rollout, Step};
 use super::member::Member;
-use crate::world::fault::{Action, Fault};
+use super::neighbors::Neighbors;
 use crate::world::history::Version;
 use crate::world::host::{Host, ProcessId, SPARE_HOSTS};
 use crate::world::node::Program;
@@ -20,6 +20,7 @@ use crate::world::state::{CreateKinds, Shared};
 pub(super) struct Supervisor {
     /// Including the spare hosts.
     pub(super) members: Vec<Member>,
+    pub(super) neighbors: Neighbors,
     pub(super) next_kinds: Option<Vec<Kind>>,
     /// The end of the last fault, apart from the downtime of members.
     pub(super) faults_until: Duration,
@@ -39,6 +40,7 @@ impl Supervisor {
     pub(super) fn new(shared: Shared, settings: Arc<Settings>, seed: u64) -> Self {
         Self {
             members: Vec::new(),
+            neighbors: Neighbors::new(shared.clone(), seed),
             next_kinds: None,
             faults_until: Duration::ZERO,
             downtime_until: Duration::ZERO,
@@ -65,7 +67,8 @@ impl Supervisor {
     /// `None` if it has ended.
     pub(super) fn process(&mut self, id: ProcessId) -> Option<&mut Process> {
         let Host::Member(number) = id.host else { return None };
-        self.member(number).process().filter(|process| process.id == id)
+        let own = self.members.get_mut(number).and_then(Member::process).filter(|process| process.id == id);
+        own.or_else(|| self.neighbors.process(id))
     }
 
     /// Begins a deploy after any earlier one.
@@ -146,9 +149,10 @@ impl Supervisor {
                 self.shared.lock().extra_members = 0;
                 self.terminate(hosts, None);
             }
-            Step::Crash(host) => {
-                self.shared.lock().inject(Duration::ZERO, Fault::new(Action::Crash, host, CRASH_BACKOFF));
-            }
+            Step::Inject(fault) => self.shared.lock().inject(Duration::ZERO, fault),
+            Step::ListForeignSeed(host) => self.shared.lock().has_foreign_seed = host.map(Host::Member),
+            Step::StartNeighbor(name, host) => self.neighbors.start(name, host.map(Host::Member)),
+            Step::StopNeighbors => self.neighbors.stop(),
             Step::Sleep(duration) => return now >= self.last_step + duration,
             Step::AwaitStart(mut hosts) => return hosts.all(|host| self.member(host).context().is_some()),
             Step::AwaitReady(mut hosts) => return hosts.all(|host| self.member(host).has_warmed_up()),

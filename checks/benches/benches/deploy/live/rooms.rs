@@ -28,7 +28,7 @@ pub(super) fn kind(directory: &Path) -> Kind {
 }
 
 /// Calls all rooms until it is stopped.
-pub(super) async fn run(context: ClusterContext, stopped: Arc<AtomicBool>) -> Report {
+pub(crate) async fn visit_rooms(context: ClusterContext, stopped: Arc<AtomicBool>) -> Report {
     let mut report = Report::default();
     for room in (0..ROOMS).cycle().take_while(|_| !stopped.load(Ordering::Relaxed)) {
         if let Err(error) = RoomClient::new(&context, room).visit().await {

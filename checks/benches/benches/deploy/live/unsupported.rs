@@ -15,6 +15,14 @@ pub(crate) fn kinds(_: &Path) -> Vec<Kind> {
     unreachable!("this build has no live grains")
 }
 
+pub(crate) fn memory_kinds(_: &Path) -> Vec<Kind> {
+    unreachable!("this build has no live grains")
+}
+
+pub(crate) async fn visit_rooms(_: ClusterContext, _: Arc<AtomicBool>) -> Report {
+    unreachable!("this build has no rooms")
+}
+
 pub(crate) fn spawn(_: &ClusterContext, _: u64, _: &Arc<AtomicBool>) -> Vec<JoinHandle<Report>> {
     unreachable!("this build has no live grains")
 }

@@ -3,18 +3,20 @@
 use std::time::Duration;
 
 use gristmill::RequestError;
+use gristmill_testkit::internal::Action;
 
 use super::Observed;
 use crate::form::{Form, Lazy};
 use crate::journal::Call;
-use crate::scenario::{Fault, FaultKind, RECOVERY, Traffic};
+use crate::scenario::{DEFAULT_TIMEOUT, Fault, FaultKind, RECOVERY, Traffic};
 
 /// How a healthy call relates to the brief fault of its run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Exposure {
     /// There is none, or the call does not need what it affects.
     Unaffected,
-    /// The call meets slow commits, and its timeout is twice its latency or more.
+    /// The call meets slow commits, and its timeout is twice its latency or more. Or it has the default timeout in a
+    /// deploy that leaves some members running.
     Delayed,
     /// The call needs what is broken, or is sent during the recovery from that.
     Affected,
@@ -91,6 +93,9 @@ fn exposure_of(observed: &Observed<'_>, traffic: Traffic, sent: Duration) -> Exp
     }
     let delay = match fault.kind {
         FaultKind::Flood(spike) if spike.form == traffic.form => return Exposure::Affected,
+        FaultKind::Deploy(deploy) if deploy.action == Action::RestartAll => return Exposure::Affected,
+        FaultKind::Deploy(_) if traffic.timeout >= DEFAULT_TIMEOUT => return Exposure::Delayed,
+        FaultKind::Deploy(_) => return Exposure::Affected,
         // Whether a change of that method will commit shows only after it has run.
         FaultKind::LowCapacity(_) if traffic.form.round_trips() > 0 || traffic.form == Form::Hit(Lazy::Sender) => {
             return Exposure::Affected;

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use gristmill_testkit::internal::Action;
+
 use super::Observed;
 use crate::form::Form;
 use crate::grains::DELAY;
@@ -19,6 +21,7 @@ pub(super) fn background_progress(observed: &Observed<'_>) -> Result<(), String>
     for (stream, traffic) in scenario.healthy.iter().enumerate().filter(|(_, it)| it.form.sends_work()) {
         let delays = |kind| match kind {
             FaultKind::Flood(spike) => spike.form == traffic.form,
+            FaultKind::Deploy(deploy) => deploy.action == Action::RestartAll,
             kind => matches!(kind, FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::LowCapacity(_)),
         };
         let unblocked = scenario.faults.iter().filter(|fault| delays(fault.kind)).map(|fault| fault.period.end).max();
@@ -35,6 +38,16 @@ pub(super) fn background_progress(observed: &Observed<'_>) -> Result<(), String>
         }
     }
     Ok(())
+}
+
+/// All members are ready by the end of a deploy's period.
+pub(super) fn deploy_completes(observed: &Observed<'_>) -> Result<(), String> {
+    let deployed = observed.records.deployed;
+    let mut deploys = observed.scenario.faults.iter().filter(|fault| matches!(fault.kind, FaultKind::Deploy(_)));
+    match deploys.find(|fault| deployed.is_none_or(|at| at > fault.period.end)) {
+        Some(fault) => Err(format!("{fault:?} completes at {deployed:?}")),
+        None => Ok(()),
+    }
 }
 
 /// A flood or an import keeps the database 80 % busy. A database with batches is idle during the round trip after each.

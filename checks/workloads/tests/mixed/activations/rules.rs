@@ -7,7 +7,7 @@ use gristmill::monitoring::ClusterEvent;
 use gristmill_testkit::internal::{Action, Event, Host};
 
 use super::FinalCall;
-use crate::caller::Returned;
+use crate::caller::{Returned, Sent};
 use crate::change::Grain;
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::history::{Activation, History, ordered_pairs};
@@ -53,7 +53,8 @@ fn activations_overlap_only_after_an_eviction(history: &History) -> Verdict {
         let is_evicted = is_evicted_before(first, second) || is_evicted_before(second, first);
         ensure!(
             history.permits("A member stalls and is declared dead", is_evicted)
-                || history.permits("Split brain", is_split_brain(history, first, second)),
+                || history.permits("Split brain", is_split_brain(history, first, second))
+                || history.permits("members that start without contact", lack_contact(history, first, second)),
             "{first:?} overlaps {second:?}"
         );
     }
@@ -65,7 +66,8 @@ fn replaced_activation_starts_no_turn(history: &History) -> Verdict {
         let Some(takeover) = second.turns.first() else { continue };
         ensure!(
             first.turns.iter().all(|turn| turn < takeover)
-                || history.permits("Split brain", is_cut_off_survivor(history, first, second)),
+                || history.permits("Split brain", is_cut_off_survivor(history, first, second))
+                || history.permits("members that start without contact", serve_apart(history, first, second)),
             "{first:?} continues after {second:?}"
         );
     }
@@ -116,6 +118,27 @@ fn is_split_brain(history: &History, first: &Activation, second: &Activation) ->
     !is_one_cluster(history, first, second)
         && (is_separated(first) || is_separated(second))
         && (is_stopped(first) || is_stopped(second) || is_cut_off_survivor(history, first, second))
+}
+
+/// Without a database, only a merge ends a second cluster. A warm-up keeps a late member from starting a singleton.
+fn lack_contact(history: &History, first: &Activation, second: &Activation) -> bool {
+    let period = first.began..second.began;
+    let is_called = |it: &Activation| history.observed::<Sent>().any(|sent| sent.process == Some(it.process));
+    let is_separated = |it: &Activation| {
+        history.has_late_network(it.process.host, &period) && (history.setup.warm_up.is_zero() || is_called(it))
+            || history.may_be_evicted(it.process.host, &period)
+    };
+    !history.setup.has_database()
+        && !is_one_cluster(history, first, second)
+        && (is_separated(first) || is_separated(second))
+}
+
+/// A member that has only stalled merges before it serves. It cannot learn of an activation that has ended by then.
+fn serve_apart(history: &History, first: &Activation, second: &Activation) -> bool {
+    let next_turn = first.turns.iter().find(|turn| **turn > second.began);
+    let has_ended = second.ended.is_some_and(|ended| Some(&ended) < next_turn) && !second.has_moved();
+    let is_split = history.may_be_split([first.process.host, second.process.host], &(second.began..second.began));
+    lack_contact(history, first, second) && (is_split || has_ended)
 }
 
 /// A member that reaches neither the others nor the database cannot notice that a new node forms a second cluster.

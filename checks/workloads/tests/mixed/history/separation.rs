@@ -9,7 +9,7 @@ use gristmill_testkit::FaultKind;
 use gristmill_testkit::internal::{Action, Event, Fault, Host, ProcessId};
 
 use super::faults::recovery_of;
-use super::{History, begins_a_shutdown, started_member};
+use super::{Activation, History, begins_a_shutdown, started_member};
 use crate::recorder::{Moment, Observed};
 use crate::setup::Membership;
 
@@ -47,6 +47,19 @@ impl History {
         let faults = || self.faults_during(period);
         let is_cut = faults().any(|fault| cuts_links(&fault) && hosts_of(&fault).iter().any(|it| hosts.contains(it)));
         is_cut && (self.setup.membership == Membership::Majority || faults().any(|fault| cuts_database(&fault)))
+            || hosts.iter().any(|host| self.has_late_network(*host, period))
+    }
+
+    /// Whether a host may form a cluster of its own, because its connections are refused.
+    pub(crate) fn has_late_network(&self, host: Host, period: &Range<Moment>) -> bool {
+        self.faults_during(period).any(|fault| fault.action == Action::RefuseAll && Host::Member(fault.member) == host)
+    }
+
+    /// Whether an activation has begun on such a host, while a member of the existing cluster ran its grain too.
+    pub(crate) fn is_late_rival(&self, activation: &Activation) -> bool {
+        let Activation { process, began, .. } = *activation;
+        let mut earlier = self.activations.iter().filter(|it| it.began < began && it.process != process);
+        self.has_late_network(process.host, &(began..began)) && earlier.any(|it| it.overlaps(activation))
     }
 
     /// Whether a host has reason to doubt that its cluster was the only one to use the database.

@@ -120,7 +120,9 @@ fn member_takes_no_grain_in_its_warm_up(history: &History) -> Verdict {
         let period = start..activation.began;
         if period.end.time + history.clock_offset(&period) < start.time + warm_up {
             let warm = history.moment_at(start.time.saturating_sub(warm_up));
-            let is_needed = lacks_a_host_that_joined(history, warm, &period) || history.has_silent_member(&period);
+            let is_needed = lacks_a_host_that_joined(history, warm, &period)
+                || history.has_silent_member(&period)
+                || history.has_late_network(activation.process.host, &(start..start));
             ensure!(is_needed, "{activation:?} begins in a process that has started at {start:?}");
         }
     }

@@ -3,6 +3,7 @@
 use super::bulk::Output;
 use super::*;
 use crate::placement::activations::parcels::RELEASE_TIMEOUT;
+use crate::placement::activations::parking::ANNOUNCEMENT_TIME;
 use crate::placement::activations::transfer::LONG_POLL;
 use crate::placement::moves::{DropCause, FetchQuery, FetchReply, MARKER};
 
@@ -163,10 +164,22 @@ fn wait_for_a_host_is_optional_and_bounded() {
     for awaits_host in [false, true] {
         let mut node = DirectoryNode::holding();
         node.sees_only(3, MemberId::new(3), "other");
-        let at_once = node.leaves(Duration::MAX, awaits_host);
-        let output = if awaits_host { node.waits(GRACE) } else { at_once };
+        assert_eq!(node.leaves(Duration::MAX, awaits_host).events, []);
+        let output = node.waits(if awaits_host { GRACE } else { ANNOUNCEMENT_TIME });
         assert_eq!(output.events[..3], [1, 2, 3].map(|id| dropped(id, DropCause::NoOwner)));
     }
+}
+
+#[test]
+fn member_in_its_warm_up_replaces_an_owner_that_has_failed() {
+    let warming_up = MemberId::new(3);
+    let mut node = DirectoryNode::holding();
+    node.leaves(Duration::MAX, false);
+    assert_eq!(node.sees_only(3, warming_up, "other").events, []);
+    assert_eq!(node.waits(ANNOUNCEMENT_TIME / 2).events, []);
+    node.sees_only(4, warming_up, KIND);
+    assert_eq!(node.waits(ANNOUNCEMENT_TIME).events, []);
+    assert_eq!(node.activations.parked(), 3);
 }
 
 #[test]

@@ -266,6 +266,7 @@ impl History {
                 self.send(self.askers[&request], Message::Fetched(request, reply));
             }
             InternalEffect::RequestDrain { .. } | InternalEffect::Expedite(..) => {}
+            InternalEffect::RequestDiscard { .. } => unreachable!("no clusters merge"),
         }
     }
 
