@@ -39,7 +39,7 @@ impl ::prost::Name for Origin {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ResponseExtension {
-    /// The responder has formed its cluster, and has not merged it with another one.
+    /// The responder has formed its cluster or started with it, and has not merged it with another one.
     #[prost(bool, tag = "100")]
     pub is_founder: bool,
 }

@@ -175,6 +175,8 @@ pub(crate) enum PlacementMessage {
     Confirmed(MemberId, Confirmation, MergeSide),
     /// Activations, each with the stable hash of its identity, have ended on a member whose epoch clock is given.
     EndedElsewhere(MemberId, Vec<(u64, ActivationId)>, ActivationEpoch),
+    /// Activations with these epochs have ended on another member, while this one may have been replaced.
+    EndedDuringStall(Vec<(Arc<ClusterIdentity>, ActivationEpoch)>),
     /// A member has answered a fetch of parcels, or the fetch has failed.
     Fetched(MemberId, Option<FetchReply>),
     Deactivate(ActivationId, DeactivationReason),

@@ -342,12 +342,16 @@ impl Activations {
             }
             InternalInput::Discard { kinds } => self.discard(now, &kinds, out),
             InternalInput::PeerStalled(member, topology) => self.note_stalled_peer(member, topology),
+            InternalInput::EndedDuringStall(ended) => {
+                self.discard_if_older(now, ended, out);
+                self.settle(now, out);
+            }
             InternalInput::DiscardRequested(activations) => {
                 self.discard_activations(now, activations, out);
                 self.settle(now, out);
             }
             InternalInput::RestartHandover(version, side) => {
-                self.begin_merge(side);
+                self.begin_merge(version, side);
                 self.handover.restart(now, version);
                 self.settle(now, out);
             }
@@ -634,6 +638,9 @@ impl Activations {
         };
 
         match slot.state {
+            SlotState::Active | SlotState::Activating if self.may_yield() && !self.local.contains(&identity.kind) => {
+                self.hold(hash, HeldRequest { request, identity, readiness })
+            }
             SlotState::Active => Ok(Some(slot.location(self.me))),
             SlotState::Parked { .. } => {
                 self.activate_or_hold(hash, Some(slot.activation), HeldRequest { request, identity, readiness }, out)
@@ -672,8 +679,7 @@ impl Activations {
                     out.effect(InternalEffect::RequestDrain { member, hash, activation });
                 }
             }
-            let is_held = self.handover.hold(hash, request, self.config.max_waiters);
-            return if is_held { Ok(None) } else { Err(Unresolved::Overloaded) };
+            return self.hold(hash, request);
         }
 
         let location = match parked.and_then(|parked| self.start_from_parcel(parked, out)) {
@@ -688,6 +694,11 @@ impl Activations {
                 Ok(None)
             }
         }
+    }
+
+    fn hold(&mut self, hash: u64, request: HeldRequest) -> Result<Option<Location>, Unresolved> {
+        let is_held = self.handover.hold(hash, request, self.config.max_waiters);
+        if is_held { Ok(None) } else { Err(Unresolved::Overloaded) }
     }
 
     fn may_host(&self, kind: &str, hash: u64) -> bool {

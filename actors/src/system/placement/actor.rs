@@ -78,6 +78,7 @@ impl Actor for PlacementActor {
             PlacementMessage::EndedElsewhere(member, ended, clock) => {
                 directory.ended_elsewhere(node, member, &ended, clock);
             }
+            PlacementMessage::EndedDuringStall(ended) => directory.step(node, InternalInput::EndedDuringStall(ended)),
             PlacementMessage::Fetched(holder, reply) => directory.step(node, InternalInput::Fetched(holder, reply)),
             PlacementMessage::Deactivate(activation, reason) => {
                 directory.step(node, Input::Deactivate(activation, reason));

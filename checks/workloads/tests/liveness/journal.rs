@@ -23,9 +23,16 @@ pub(crate) struct Records {
     pub(crate) calls: Vec<Call>,
     /// When each item of an import was done.
     pub(crate) imported: BTreeMap<String, Duration>,
-    /// When all members were ready after a deploy.
-    pub(crate) deployed: Option<Duration>,
+    pub(crate) deployed: Option<Deployed>,
     pub(crate) reports: Vec<Report>,
+}
+
+/// All members are ready after a deploy.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Deployed {
+    pub(crate) at: Duration,
+    /// The members have not all started together.
+    pub(crate) has_latecomer: bool,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -89,9 +96,9 @@ impl Journal {
         self.records().imported.entry(item.into()).or_insert(now);
     }
 
-    pub(crate) fn complete_deploy(&self) {
-        let now = self.now();
-        self.records().deployed = Some(now);
+    pub(crate) fn complete_deploy(&self, has_latecomer: bool) {
+        let deployed = Deployed { at: self.now(), has_latecomer };
+        self.records().deployed = Some(deployed);
     }
 
     pub(crate) fn report(&self, problems: Vec<Value>) {

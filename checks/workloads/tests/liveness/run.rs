@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
-use gristmill::{CallError, ClusterContext};
+use gristmill::{CallError, ClusterContext, ClusterEvent};
 use gristmill_testkit::World;
-use gristmill_testkit::internal::{Fault, Internals as _, Plan, Violation, search};
+use gristmill_testkit::internal::{Entry, Event, Fault, Internals as _, Plan, Violation, search};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::sleep;
@@ -20,6 +20,9 @@ use crate::grains::{MailerClient, TABLES, WorkerClient, kinds};
 use crate::journal::{Call, Journal};
 use crate::rules::{self, Observed};
 use crate::scenario::{Arrivals, Callers, Deploy, FaultKind, NEVER, SECOND, Scenario, Stream, Traffic};
+
+/// A process needs this long to see that another one is starting.
+const CONTACT_TIME: Duration = Duration::from_millis(20);
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -99,9 +102,10 @@ async fn perform<'a>(world: &World, scenario: &'a Scenario) -> Observed<'a> {
         }
         FaultKind::Deploy(Deploy { action, duration }) => {
             sleep(fault.period.start).await;
+            let position = world.position();
             world.inject(Fault::new(action, 0, duration));
             world.await_recovery().await;
-            journal.complete_deploy();
+            journal.complete_deploy(has_latecomer(&world.history_from(position)));
         }
         _ => {}
     }));
@@ -113,6 +117,13 @@ async fn perform<'a>(world: &World, scenario: &'a Scenario) -> Observed<'a> {
     let mut records = journal.records().clone();
     records.calls.retain(|call| call.sent < scenario.length);
     Observed { scenario, records, usage: database.usage(scenario.length.as_secs()) }
+}
+
+/// Whether the simulation has started a process after an earlier one of the deploy was up.
+fn has_latecomer(deploy: &[Entry]) -> bool {
+    let is_up = |entry: &&Entry| matches!(entry.event, Event::Cluster(ClusterEvent::Started { .. }));
+    let Some(first) = deploy.iter().find(is_up) else { return false };
+    deploy.iter().any(|entry| matches!(entry.event, Event::Started(_)) && entry.at + CONTACT_TIME > first.at)
 }
 
 async fn on_callers<F: Future<Output = ()> + Send + 'static>(

@@ -8,7 +8,7 @@ use gristmill::monitoring::ClusterEvent;
 use gristmill_testkit::internal::{Action, Event, Fault, Internals as _};
 use tokio::time::sleep;
 
-use crate::caller::Caller;
+use crate::caller::{Caller, Sent};
 use crate::feature::Clusters::WithoutDatabase;
 use crate::feature::{Feature, Verdict, ensure, operation, rules};
 use crate::history::{History, started_member};
@@ -95,14 +95,23 @@ fn clusters_stay_apart(history: &History) -> Verdict {
 /// The existing cluster is the larger one, so its state remains unless it fails.
 fn late_member_replaces_no_state(history: &History) -> Verdict {
     for rival in history.activations.iter().filter(|it| history.is_late_rival(it)) {
-        let period = rival.began..rival.ended.unwrap_or_else(|| history.moment_at(Duration::MAX));
-        let others = history.activations.iter().filter(|it| it.process != rival.process && it.overlaps(rival));
-        for existing in others.filter(|it| it.began < rival.began) {
-            let is_given_up = existing.has_moved() && rival.contains(existing.ended.unwrap()) && rival.has_moved();
-            let is_replaced = is_given_up || existing.reason.as_deref() == Some("discarded");
-            ensure!(!is_replaced || history.has_silent_member(&period), "{rival:?} replaces {existing:?}");
-        }
         history.count("join: a late member runs a grain twice");
+        let period = rival.began..rival.ended.unwrap_or_else(|| history.moment_at(Duration::MAX));
+        if history.has_silent_member(&period) {
+            continue;
+        }
+        let mut existing = history.activations.iter().filter(|it| it.process != rival.process && it.overlaps(rival));
+        let discarded = existing.find(|it| it.began < period.end && it.reason.as_deref() == Some("discarded"));
+        ensure!(discarded.is_none(), "{rival:?} replaces {discarded:?}");
+
+        // The existing activation may also end by itself before the merge.
+        let others = history.activations.iter().filter(|it| it.grain == rival.grain && it.process != rival.process);
+        let has_ended_earlier =
+            others.filter(|it| it.ended.is_some_and(|at| period.contains(&at))).any(|it| !it.has_moved());
+        for execution in history.executions_in(rival) {
+            let sent = history.observed::<Sent>().find(|sent| sent.change == execution.change.id).unwrap();
+            ensure!(sent.process == Some(rival.process) || has_ended_earlier, "{rival:?} answers {sent:?}");
+        }
     }
     Ok(())
 }

@@ -78,7 +78,7 @@ impl Membership {
     }
 
     fn complete_join(&mut self) {
-        self.is_founder = self.cx.table.live().all(|record| record.stage() < Stage::Up);
+        self.is_founder |= self.cx.table.live().all(|record| record.stage() < Stage::Up);
         self.joining.end(&mut self.cx);
         if !self.cx.is_witness_in_charge {
             self.partition.start(&mut self.cx);

@@ -7,9 +7,9 @@
 //! while another member is suspected, because that one could not hand over its grains. A member that rejoins in the
 //! same process has no warm-up.
 //!
-//! A warm-up protects a cluster that is older than the process. The *founder* is the member that has formed the
-//! cluster. If it accepts a node that has seen it starting, that node has no warm-up. So members that start together
-//! share the grains at once.
+//! A warm-up protects a cluster that is older than the process. The member that has formed the cluster is a *founder*.
+//! If a founder accepts a node that has seen it starting, that node has no warm-up, and is a founder too. So members
+//! that start together share the grains at once.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -62,7 +62,7 @@ impl Membership {
         self.warm_up = WarmUp { duration, withheld, ..WarmUp::default() };
     }
 
-    /// Whether this member has formed its cluster, and has not merged it with another one.
+    /// Whether this member has formed its cluster or started with it, and has not merged it with another one.
     #[doc(hidden)]
     #[must_use]
     pub const fn is_founder(&self) -> bool {
@@ -82,6 +82,7 @@ impl Membership {
     #[doc(hidden)]
     pub fn note_founder(&mut self, founder: MemberId) {
         if self.warm_up.has_seen_start_of(founder) {
+            self.is_founder = true;
             self.warm_up.duration = Duration::ZERO;
             self.cx.timers.cancel(Task::WarmUp);
         }

@@ -7,7 +7,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, TopologyHash, TopologyVersion};
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash, TopologyVersion};
 
 use super::{Effect, Event, Input};
 use crate::member::KindName;
@@ -71,6 +71,8 @@ pub enum InternalInput {
     RestartHandover(TopologyVersion, MergeSide),
     /// Precedes the confirmation of this topology by a member whose side is [`MergeSide::Stalled`].
     PeerStalled(MemberId, TopologyHash),
+    /// While this node lacks its lease, another member has announced the end of activations with these epochs.
+    EndedDuringStall(Vec<(Arc<ClusterIdentity>, ActivationEpoch)>),
     /// The [request](InternalEffect::RequestDiscard) of another member.
     DiscardRequested(Vec<ActivationId>),
     /// Like [`Input::Ended`] or [`Input::ActivationFailed`], for an activation that leaves a parcel.

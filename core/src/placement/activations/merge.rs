@@ -9,19 +9,23 @@
 //! while after the merge, so its activations are discarded before they answer.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use gristmill_messages::{MemberId, TopologyHash};
+use gristmill_messages::{ActivationEpoch, ClusterIdentity, MemberId, TopologyHash, TopologyVersion};
 
 use super::Activations;
 use super::internal::{ActivationsOut, InternalEffect, MergeSide};
-use super::table::SlotState;
+use super::table::Slot;
+use crate::placement::DeactivationReason;
 use crate::time::Timestamp;
 use crate::topology::Topology;
 
 /// A merge whose handover has not finished.
 #[derive(Debug)]
 pub(super) struct Merge {
+    /// That of the first topology with both clusters.
+    version: TopologyVersion,
     /// This node's cluster before it.
     former_members: BTreeSet<MemberId>,
     stalled_peers: BTreeSet<MemberId>,
@@ -45,17 +49,40 @@ impl Activations {
     }
 
     /// A node may learn of the other cluster in several steps.
-    pub(super) fn begin_merge(&mut self, side: MergeSide) {
+    pub(super) fn begin_merge(&mut self, version: TopologyVersion, side: MergeSide) {
         if self.merge.is_none() {
             let former_members = self.rendezvous.topology().members().iter().map(|member| member.id).collect();
-            self.merge = Some(Merge { former_members, stalled_peers: BTreeSet::new() });
+            self.merge = Some(Merge { version, former_members, stalled_peers: BTreeSet::new() });
             self.merge_side = side;
         }
+    }
+
+    /// Whether callers of the other cluster would find activations here that are about to be discarded.
+    pub(super) fn may_yield(&self) -> bool {
+        let topology = self.rendezvous.topology();
+        self.merge.as_ref().is_some_and(|merge| topology.version() < merge.version || !merge.was_majority(topology))
     }
 
     pub(super) fn note_stalled_peer(&mut self, member: MemberId, topology: TopologyHash) {
         if let Some(merge) = self.merge.as_mut().filter(|_| topology == self.handover.topology()) {
             merge.stalled_peers.insert(member);
+        }
+    }
+
+    /// A grain that does not move may end before it is listed. Its end then shows that it has run elsewhere.
+    pub(super) fn discard_if_older(
+        &mut self,
+        now: Timestamp,
+        ended: Vec<(Arc<ClusterIdentity>, ActivationEpoch)>,
+        out: &mut ActivationsOut,
+    ) {
+        let mut older = Vec::new();
+        for (identity, epoch) in ended {
+            let slot = self.table.of_identity(&identity).filter(|slot| may_start_turns(slot));
+            older.extend(slot.filter(|slot| slot.location(self.me).epoch < epoch).map(|slot| slot.activation));
+        }
+        if !older.is_empty() {
+            self.discard_activations(now, older, out);
         }
     }
 
@@ -72,7 +99,7 @@ impl Activations {
         let listed: BTreeMap<_, _> = self.handover.listings().collect();
         let mut own = Vec::new();
         let mut others = BTreeMap::<MemberId, Vec<_>>::new();
-        for slot in self.table.iter().filter(|slot| matches!(slot.state, SlotState::Activating | SlotState::Active)) {
+        for slot in self.table.iter().filter(|slot| may_start_turns(slot)) {
             match listed.get(&slot.hash) {
                 Some(&(member, activation)) if prevails_over(member) => {
                     others.entry(member).or_default().push(activation);
@@ -89,5 +116,12 @@ impl Activations {
         if !own.is_empty() {
             self.discard_activations(now, own, out);
         }
+        let held = self.handover.take_held();
+        self.release(held, out);
     }
+}
+
+/// A grain that drains still handles its mailbox.
+fn may_start_turns(slot: &Slot) -> bool {
+    !slot.is_parked() && slot.state.drain_reason() != Some(DeactivationReason::Discarded)
 }

@@ -40,14 +40,18 @@ pub(super) fn background_progress(observed: &Observed<'_>) -> Result<(), String>
     Ok(())
 }
 
-/// All members are ready by the end of a deploy's period.
+/// All members are ready by the end of a deploy's period. In a cold start, only a member that is late warms up.
 pub(super) fn deploy_completes(observed: &Observed<'_>) -> Result<(), String> {
     let deployed = observed.records.deployed;
-    let mut deploys = observed.scenario.faults.iter().filter(|fault| matches!(fault.kind, FaultKind::Deploy(_)));
-    match deploys.find(|fault| deployed.is_none_or(|at| at > fault.period.end)) {
-        Some(fault) => Err(format!("{fault:?} completes at {deployed:?}")),
-        None => Ok(()),
+    for fault in &observed.scenario.faults {
+        let FaultKind::Deploy(deploy) = fault.kind else { continue };
+        let warms_up = deploy.action == Action::RestartAll && deployed.is_some_and(|it| it.has_latecomer);
+        let due = fault.period.end + if warms_up { observed.scenario.warm_up } else { Duration::ZERO };
+        if deployed.is_none_or(|it| it.at > due) {
+            return Err(format!("{fault:?} completes as {deployed:?}"));
+        }
     }
+    Ok(())
 }
 
 /// A flood or an import keeps the database 80 % busy. A database with batches is idle during the round trip after each.

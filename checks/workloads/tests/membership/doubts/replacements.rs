@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use futures_util::future::join_all;
-use gristmill::{ClusterContext, GrainClient as _};
+use gristmill::{ClusterContext, GrainClient as _, Kind};
 use gristmill_testkit::World;
 use gristmill_testkit::internal::{Action, Fault, Internals as _, run_once, seeds_or};
 use tokio::time::sleep;
@@ -12,6 +12,27 @@ use super::rooms::{GRAINS, RoomClient, SECOND, kinds};
 
 const ALL: Range<usize> = 0..GRAINS;
 const FIRST_HALF: Range<usize> = 0..GRAINS / 2;
+
+/// Its state does not move.
+#[derive(Default, Clone)]
+struct Tent {
+    visits: u32,
+}
+
+#[gristmill::grain(memory)]
+impl Tent {
+    fn visit(&mut self) -> u32 {
+        self.visits += 1;
+        self.visits
+    }
+}
+
+async fn visit_tents_on(world: &World, member: usize) -> Vec<u32> {
+    let visit = async |context: ClusterContext| {
+        join_all(ALL.map(async |tent| TentClient::new(&context, tent.to_string()).visit().await.unwrap())).await
+    };
+    world.spawn_on(member, visit).await.unwrap()
+}
 
 async fn visit_on(world: &World, member: usize, rooms: Range<usize>) -> Vec<u32> {
     let visit = async |context: ClusterContext| {
@@ -25,12 +46,13 @@ async fn lost_states(world: &World, member: usize) -> u64 {
     metrics.lost_memory_states + metrics.lost_moved_states
 }
 
-/// Each room has had five visits. Returns a second before the stall ends.
+/// Each grain has had five visits. Returns a second before the stall ends.
 async fn replace_majority(world: &World, restarted: usize) {
     let [rooms, _] = kinds();
-    world.start(3, [rooms]).await;
+    world.start(3, [rooms, Kind::of::<Tent>().idle_after(None)]).await;
     for _ in 0..5 {
         visit_on(world, restarted, ALL).await;
+        visit_tents_on(world, restarted).await;
     }
     for member in 0..3 {
         let action = if member == restarted { Action::Crash } else { Action::Stall };
@@ -76,6 +98,18 @@ fn room_that_only_the_stalled_members_have_served_is_kept() {
             assert_eq!(visit_on(world, 0, ALL).await, Vec::from_iter(ALL.map(visits)), "seed {seed}");
             let lost: u64 = join_all((0..3).map(|member| lost_states(world, member))).await.iter().sum();
             assert_eq!(lost, FIRST_HALF.filter(|room| !has_crashed(*room)).count() as u64);
+        });
+    }
+}
+
+#[test]
+fn grain_that_does_not_move_is_reset_instead_of_going_back() {
+    for seed in seeds_or(3) {
+        run_once(World::builder().without_database(), seed, async |world| {
+            replace_majority(world, 2).await;
+            assert_eq!(visit_tents_on(world, 2).await, [1; GRAINS]);
+            let visits = visit_tents_on(world, 0).await;
+            assert!(visits.iter().all(|visits| *visits <= 2), "seed {seed}: {visits:?}");
         });
     }
 }

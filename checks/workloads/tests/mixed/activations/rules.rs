@@ -128,15 +128,13 @@ fn lack_contact(history: &History, first: &Activation, second: &Activation) -> b
         history.has_late_network(it.process.host, &period) && (history.setup.warm_up.is_zero() || is_called(it))
             || history.may_be_evicted(it.process.host, &period)
     };
-    !history.setup.has_database()
-        && !is_one_cluster(history, first, second)
-        && (is_separated(first) || is_separated(second))
+    history.may_have_second_cluster(&period) && (is_separated(first) || is_separated(second))
 }
 
 /// A member that has only stalled merges before it serves. It cannot learn of an activation that has ended by then.
 fn serve_apart(history: &History, first: &Activation, second: &Activation) -> bool {
     let next_turn = first.turns.iter().find(|turn| **turn > second.began);
-    let has_ended = second.ended.is_some_and(|ended| Some(&ended) < next_turn) && !second.has_moved();
+    let has_ended = history.is_forgotten_rival(second) && second.ended.as_ref() < next_turn;
     let is_split = history.may_be_split([first.process.host, second.process.host], &(second.began..second.began));
     lack_contact(history, first, second) && (is_split || has_ended)
 }

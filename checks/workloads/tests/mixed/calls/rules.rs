@@ -186,6 +186,9 @@ fn may_overtake(history: &History, first: &Handled<'_>, second: &Handled<'_>) ->
     let grain = first.sent.target;
     let in_flight = first.sent.at..first.at;
     let is_broken = path::is_broken(history, first.sent, &in_flight);
+    if history.permits("members that start without contact", history.may_have_second_cluster(&in_flight)) {
+        return true;
+    }
     if first.sent.mode == Mode::OneWay {
         let is_slow = second.at.time >= first.sent.at.time + TIMEOUT / 2;
         return history.permits("One-way messages in flight may be lost or overtaken", is_broken)

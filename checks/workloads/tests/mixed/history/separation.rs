@@ -62,6 +62,26 @@ impl History {
         self.has_late_network(process.host, &(began..began)) && earlier.any(|it| it.overlaps(activation))
     }
 
+    /// Whether an activation has ended in a second cluster, while a stalled member kept an earlier one. A merge cannot
+    /// show that the grain has run there.
+    pub(crate) fn is_forgotten_rival(&self, activation: &Activation) -> bool {
+        let Some(ended) = activation.ended.filter(|_| !activation.has_moved()) else { return false };
+        let mut earlier = self.activations.iter().filter(|it| it.began < activation.began && it.overlaps(activation));
+        !self.setup.has_database()
+            && earlier.any(|it| it.contains(ended) && self.may_be_evicted(it.process.host, &(activation.began..ended)))
+    }
+
+    /// Whether a member may have formed a second cluster, which only a merge ends.
+    pub(crate) fn may_have_second_cluster(&self, period: &Range<Moment>) -> bool {
+        let is_recent = |fault: &Observed<Fault>| fault.at < period.end && period.start.time < recovery_of(fault);
+        let hides_members = |fault: &Observed<Fault>| {
+            let during = fault.at..self.moment_at(fault.at.time + fault.duration + SETTLING_TIME);
+            fault.action == Action::RefuseAll
+                || silences(fault) && self.events_during(&during).any(|event| started_member(event).is_some())
+        };
+        !self.setup.has_database() && self.faults().any(|fault| is_recent(&fault) && hides_members(&fault))
+    }
+
     /// Whether a host has reason to doubt that its cluster was the only one to use the database.
     pub(crate) fn may_suspect_another_cluster(&self, host: Host, period: &Range<Moment>) -> bool {
         let faults = || self.faults_during(period);

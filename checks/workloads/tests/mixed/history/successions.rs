@@ -19,11 +19,12 @@ pub(crate) struct Succession<'a> {
 }
 
 impl History {
-    /// A [late rival](Self::is_late_rival) succeeds no activation, because the existing one has to remain.
+    /// A rival in a second cluster succeeds no activation if the existing one remains.
     pub(crate) fn successions(&self) -> Vec<Succession<'_>> {
+        let is_aside = |it: &Activation| self.is_late_rival(it) || self.is_forgotten_rival(it);
         let mut successions = Vec::new();
         for grain in Grain::MOVABLE {
-            let activations = self.activations.iter().filter(|it| it.grain == grain && !self.is_late_rival(it));
+            let activations = self.activations.iter().filter(|it| it.grain == grain && !is_aside(it));
             let mut stays: Vec<_> = activations.filter_map(|activation| self.stay(activation)).collect();
             stays.sort_by_key(|stay| stay.opened.at);
             successions.extend(stays.windows(2).map(|pair| Succession { old: pair[0], new: pair[1] }));

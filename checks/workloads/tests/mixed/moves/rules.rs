@@ -106,7 +106,8 @@ fn timers_move_with_their_state(history: &History) -> Verdict {
                 continue;
             }
             let is_disturbed = !new.activation.contains(period.end) || history.has_failures(&period);
-            ensure!(is_disturbed, "{timer:?} does not tick after {:?}", new.opened);
+            let outlasts_the_run = history.events.last().is_some_and(|last| last.at < period.end);
+            ensure!(is_disturbed || outlasts_the_run, "{timer:?} does not tick after {:?}", new.opened);
         }
     }
     Ok(())

@@ -64,3 +64,36 @@ fn later_confirmation_discards_nothing() {
     let second = Arc::clone(second);
     assert_eq!(node.hears_of(&second), Output::default());
 }
+
+#[test]
+fn grain_that_drains_is_discarded_too() {
+    let mut node = DirectoryNode::alone();
+    let grain = owned_by(1, [1, 2]);
+    node.runs(1, &grain);
+    node.does(Input::Deactivate(activation(1), DeactivationReason::Idle));
+    node.output(InternalInput::RestartHandover(TopologyVersion::new(2), Stalled));
+    node.topology(2, [1, 2]);
+    assert_eq!(node.hears_of(&grain).effects, [Effect::Drain(activation(1), DeactivationReason::Discarded)]);
+}
+
+#[test]
+fn end_of_a_later_activation_discards_the_own_one() {
+    let mut node = DirectoryNode::alone();
+    node.runs(1, &alice());
+    let mut ends = |epoch| node.output(InternalInput::EndedDuringStall(vec![(alice(), epoch)])).effects;
+    assert_eq!(ends(ActivationEpoch::default()), []);
+    assert_eq!(ends(ActivationEpoch::new(u64::MAX)), [Effect::Drain(activation(1), DeactivationReason::Discarded)]);
+}
+
+#[test]
+fn minority_reveals_its_activation_only_if_it_remains() {
+    let merged = rendezvous(2, [1, 2, 3]);
+    let grain = (0..).map(identity).find(|grain| merged.owner(grain).is_some_and(|owner| owner.id == ME)).unwrap();
+    let mut node = DirectoryNode::alone();
+    node.runs(1, &grain);
+    node.restart_handover(2);
+    assert_eq!(node.asked(7, &grain), []);
+    node.topology(2, [1, 2, 3]);
+    assert_eq!(node.confirmed(2, &[]), []);
+    assert!(matches!(node.confirmed(3, &[])[..], [Effect::Answer(_, Ok(_))]));
+}
