@@ -51,7 +51,7 @@ pub struct DrainRequest {
     /// the sender shuts down, and asks whether the receiver does.
     #[prost(uint64, tag = "1")]
     pub activation: u64,
-    /// After a merge, the sender runs the grains of these activations too, so the receiver discards them. `activation` is
+    /// After a merge, the other cluster's states of these grains remain, so the receiver discards them. `activation` is
     /// the first of them, which is all that version 0.1.5 reads.
     #[prost(uint64, repeated, tag = "2")]
     pub outdated: ::prost::alloc::vec::Vec<u64>,

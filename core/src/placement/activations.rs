@@ -72,9 +72,9 @@ mod tests;
 mod transfer;
 
 use arrivals::Arrivals;
-use internal::{ActivationsOut, InternalEffect, InternalEvent, InternalInput, MergeSide};
+use internal::{ActivationsOut, InternalEffect, InternalEvent, InternalInput};
 use local::LocalKinds;
-use merge::Merge;
+use merge::Merges;
 use pacing::Pacing;
 use parcels::Parcels;
 use table::{Slot, SlotState, SlotTable};
@@ -209,8 +209,7 @@ pub struct Activations {
     waiters: HashMap<ActivationId, Vec<RequestId>, FnvBuildHasher>,
     next: NonZeroU64,
     handover: Handover,
-    merge: Option<Merge>,
-    merge_side: MergeSide,
+    merges: Merges,
     /// Drain deadlines. Entries of grains that have stopped are removed lazily, when they reach the front.
     draining: BTreeSet<(Timestamp, ActivationId)>,
     /// The latest time from which a drain timeout counts. It lies ahead while many grains move.
@@ -253,8 +252,7 @@ impl Activations {
             waiters: HashMap::default(),
             next: NonZeroU64::MIN,
             handover: Handover::new(me, since_1970),
-            merge: None,
-            merge_side: MergeSide::Running,
+            merges: Merges::default(),
             draining: BTreeSet::new(),
             last_drain_start: Timestamp::ZERO,
             to_expedite: Vec::new(),

@@ -525,6 +525,10 @@ impl DirectoryState {
                     peer.answer(&ConfirmationResponse::new(&confirmation, self.activations.merge_side()));
                 }
             }
+            // Only a merge discards such a grain. Its memory counts as lost in a move, wherever the grain runs next.
+            Effect::Drain(activation, DeactivationReason::Discarded) if node.config.storage.is_none() => {
+                return Some(DeferredAction::EndMove(activation, Cause::Discarded));
+            }
             Effect::Drain(activation, reason) => return Some(DeferredAction::End(activation, Cause::of_drain(reason))),
             Effect::Stop(activation) => {
                 let cause = self.activations.stop_cause();

@@ -95,6 +95,7 @@ fn witness_prevents_stale_replies_and_lost_memory() {
         (217, "only the report of a replaced member reveals its write"),
         (367, "a member leaves during a partition"),
         (585, "a challenge of the owners would discard memory"),
+        (9_872, "a member is evicted while it starts"),
         (10_459, "an evicted member activates a grain that never runs"),
     ];
     for (seed, case) in cases {

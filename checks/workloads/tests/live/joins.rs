@@ -182,7 +182,7 @@ async fn merge_counts_each_room_that_both_sides_have_run() {
     }
 
     until(|| members.iter().all(|member| size(member) == 4) && lost_states(&members) == 10).await;
-    assert_eq!(visit(&members[0]).await[10..], [3; ROOMS - 10]);
+    assert_eq!(visit(&members[0]).await, [3; ROOMS], "the state of the larger cluster remains");
     assert_eq!(lost_states(&members), 10);
 }
 

@@ -9,6 +9,7 @@ use gristmill_testkit::internal::{Action, Event, Fault, Internals as _};
 use tokio::time::sleep;
 
 use crate::caller::{Caller, Sent};
+use crate::change::Grain;
 use crate::feature::Clusters::WithoutDatabase;
 use crate::feature::{Feature, Verdict, ensure, operation, rules};
 use crate::history::{History, started_member};
@@ -94,7 +95,8 @@ fn clusters_stay_apart(history: &History) -> Verdict {
 
 /// The existing cluster is the larger one, so its state remains unless it fails.
 fn late_member_replaces_no_state(history: &History) -> Verdict {
-    for rival in history.activations.iter().filter(|it| history.is_late_rival(it)) {
+    let movable = history.activations.iter().filter(|it| Grain::MOVABLE.contains(&it.grain));
+    for rival in movable.filter(|it| history.is_late_rival(it)) {
         history.count("join: a late member runs a grain twice");
         let period = rival.began..rival.ended.unwrap_or_else(|| history.moment_at(Duration::MAX));
         if history.has_silent_member(&period) {

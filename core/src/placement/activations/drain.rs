@@ -57,7 +57,9 @@ impl Activations {
         for activation in self.table.activations_where(|slot| slot.is_parked() && is_selected(slot)) {
             self.discard_parcel(activation, out);
         }
-        self.discard_activations(now, self.table.activations_where(is_selected), out);
+        let activations = self.table.activations_where(|slot| !slot.is_parked() && is_selected(slot));
+        out.event(InternalEvent::Discarded(activations.len()));
+        self.discard_activations(now, activations, out);
         self.settle(now, out);
     }
 
@@ -79,7 +81,6 @@ impl Activations {
             self.limit_to_default_timeout(now, *activation);
             out.effect(Effect::Drain(*activation, DeactivationReason::Discarded).into());
         }
-        out.event(InternalEvent::Discarded(activations.len()));
     }
 
     /// Begins or queues a drain, unless the grain is already draining.

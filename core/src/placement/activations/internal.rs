@@ -88,9 +88,10 @@ pub enum InternalInput {
 }
 
 /// What a member has done while another cluster ran.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub enum MergeSide {
     /// It may have served its grains.
+    #[default]
     Running,
     /// It has stalled, and has started no turn since.
     Stalled,
@@ -111,8 +112,8 @@ pub enum InternalEffect {
         /// The activation on that member.
         activation: ActivationId,
     },
-    /// After a merge, this node runs the grains of these activations too, and keeps its own. If the request is lost,
-    /// they move here, and their parcels are dropped.
+    /// After a merge, the other cluster's states of these grains remain. If the request is lost, they move here, and
+    /// their parcels are dropped.
     RequestDiscard {
         /// The member that has listed them as running.
         member: MemberId,
@@ -137,7 +138,7 @@ pub enum InternalEffect {
 pub enum InternalEvent {
     /// An event of the public API.
     Public(Event),
-    /// This many activations were discarded, possibly none.
+    /// An [`InternalInput::Discard`] has applied to this many activations, possibly none.
     Discarded(usize),
     /// The grains that fail to start from their parcels have changed.
     FailedArrivals(Option<FailedArrivals>),

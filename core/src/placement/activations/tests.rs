@@ -1,3 +1,4 @@
+use super::internal::MergeSide;
 use super::*;
 use crate::Member;
 use crate::topology::Topology;

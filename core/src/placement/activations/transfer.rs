@@ -7,12 +7,12 @@ use core::time::Duration;
 
 use gristmill_messages::{ActivationId, MemberId};
 
-use super::internal::{ActivationsOut, InternalEffect};
+use super::internal::{ActivationsOut, InternalEffect, InternalEvent};
+use super::merge::is_discarded;
 use super::{Activations, DirectoryPhase};
 use crate::outbox::RequestId;
-use crate::placement::DeactivationReason;
 use crate::placement::handover::ListingVersion;
-use crate::placement::moves::{FetchQuery, FetchReply, MARKER, Offer};
+use crate::placement::moves::{DropCause, FetchQuery, FetchReply, MARKER, Offer};
 use crate::time::Timestamp;
 
 /// How long a holder keeps a request for which it has no parcel.
@@ -124,15 +124,19 @@ impl Activations {
         for Offer { activation, identity, parcel, has_failed } in offers {
             let hash = identity.stable_hash();
             // The parcel replaces a discarded activation, once that has stopped.
-            let own_reason = self.table.of_identity(&identity).and_then(|slot| slot.state.drain_reason());
-            let is_ready = own_reason != Some(DeactivationReason::Discarded);
-            if is_ready && self.may_host(&identity.kind, hash) && self.handover.is_listed(holder, hash, activation) {
-                if !has_failed {
-                    self.arrivals.take_over(hash, holder, self.rendezvous.topology());
-                }
-                self.park_copy(now, identity, parcel, out);
-                accepted.push(activation);
+            let is_ready = !self.table.of_identity(&identity).is_some_and(is_discarded);
+            if !is_ready || !self.may_host(&identity.kind, hash) || !self.handover.is_listed(holder, hash, activation) {
+                continue;
             }
+            accepted.push(activation);
+            if self.merges.is_outdated(holder, activation) && !parcel.has_flush {
+                out.event(InternalEvent::ParcelDropped { identity, has_flush: false, cause: DropCause::Outdated });
+                continue;
+            }
+            if !has_failed {
+                self.arrivals.take_over(hash, holder, self.rendezvous.topology());
+            }
+            self.park_copy(now, identity, parcel, out);
         }
         if has_offers && accepted.is_empty() {
             self.back_off(now, holder);

@@ -42,17 +42,15 @@ async fn visit_on(world: &World, member: usize, rooms: Range<usize>) -> Vec<u32>
 }
 
 async fn lost_states(world: &World, member: usize) -> u64 {
-    let metrics = world.spawn_on(member, async |context| context.metrics().unwrap()).await.unwrap();
-    metrics.lost_memory_states + metrics.lost_moved_states
+    world.spawn_on(member, async |context| context.metrics().unwrap().lost_moved_states).await.unwrap()
 }
 
-/// Each grain has had five visits. Returns a second before the stall ends.
-async fn replace_majority(world: &World, restarted: usize) {
+/// The grains have had five visits. Returns a second before the stall ends.
+async fn replace_majority(world: &World, restarted: usize, visit: impl AsyncFn() -> Vec<u32>) {
     let [rooms, _] = kinds();
     world.start(3, [rooms, Kind::of::<Tent>().idle_after(None)]).await;
     for _ in 0..5 {
-        visit_on(world, restarted, ALL).await;
-        visit_tents_on(world, restarted).await;
+        visit().await;
     }
     for member in 0..3 {
         let action = if member == restarted { Action::Crash } else { Action::Stall };
@@ -66,7 +64,7 @@ fn room_that_the_new_cluster_has_served_does_not_go_back() {
     for seed in seeds_or(6) {
         run_once(World::builder().without_database(), seed, async |world| {
             let restarted = seed as usize % 3;
-            replace_majority(world, restarted).await;
+            replace_majority(world, restarted, async || visit_on(world, 0, ALL).await).await;
             assert_eq!(visit_on(world, restarted, ALL).await, [1; GRAINS]);
 
             // These calls begin as soon as the member resumes, and before the merge.
@@ -84,7 +82,7 @@ fn room_that_only_the_stalled_members_have_served_is_kept() {
             let read_owners = async |context: ClusterContext| {
                 Vec::from_iter(ALL.map(|it| context.owner((RoomClient::KIND, &*it.to_string())).unwrap().address))
             };
-            replace_majority(world, 2).await;
+            replace_majority(world, 2, async || visit_on(world, 0, ALL).await).await;
             visit_on(world, 2, FIRST_HALF).await;
             let owners = world.spawn_on(0, read_owners).await.unwrap();
             let has_crashed = |room: usize| owners[room].as_str().starts_with("member-2");
@@ -106,7 +104,7 @@ fn room_that_only_the_stalled_members_have_served_is_kept() {
 fn grain_that_does_not_move_is_reset_instead_of_going_back() {
     for seed in seeds_or(3) {
         run_once(World::builder().without_database(), seed, async |world| {
-            replace_majority(world, 2).await;
+            replace_majority(world, 2, async || visit_tents_on(world, 0).await).await;
             assert_eq!(visit_tents_on(world, 2).await, [1; GRAINS]);
             let visits = visit_tents_on(world, 0).await;
             assert!(visits.iter().all(|visits| *visits <= 2), "seed {seed}: {visits:?}");

@@ -131,12 +131,14 @@ fn lack_contact(history: &History, first: &Activation, second: &Activation) -> b
     history.may_have_second_cluster(&period) && (is_separated(first) || is_separated(second))
 }
 
-/// A member that has only stalled merges before it serves. It cannot learn of an activation that has ended by then.
+/// A member that has only stalled merges before it serves. It cannot learn of an activation that has ended by then, or
+/// whose member does not respond.
 fn serve_apart(history: &History, first: &Activation, second: &Activation) -> bool {
     let next_turn = first.turns.iter().find(|turn| **turn > second.began);
     let has_ended = history.is_forgotten_rival(second) && second.ended.as_ref() < next_turn;
     let is_split = history.may_be_split([first.process.host, second.process.host], &(second.began..second.began));
-    lack_contact(history, first, second) && (is_split || has_ended)
+    let is_silent = next_turn.is_some_and(|turn| history.is_silent(second.process, &(second.began..*turn)));
+    lack_contact(history, first, second) && (is_split || has_ended || is_silent)
 }
 
 /// A member that reaches neither the others nor the database cannot notice that a new node forms a second cluster.

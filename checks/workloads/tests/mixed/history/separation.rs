@@ -101,10 +101,18 @@ impl History {
         })
     }
 
-    /// Whether no other member was running at this join.
+    /// Whether no other member was running at this join. One that has lost its majority does not count.
     pub(crate) fn forms_a_cluster(&self, join: &Observed<Event>) -> bool {
         let is_other = |process: &ProcessId| process.host != Host::Client && Some(*process) != join.process;
-        self.processes_during(&(join.at..join.at)).filter(is_other).all(|it| self.member_of(it, join.at).is_none())
+        let is_fenced = |process: ProcessId, member| {
+            let mut earlier = self.events_of(process).filter(|event| event.at < join.at);
+            let fence = earlier
+                .find(|it| matches!(it.value, Event::Cluster(ClusterEvent::Fenced { member: id, .. }) if id == member));
+            fence.is_some_and(|fence| self.may_be_evicted(process.host, &(fence.at..fence.at)))
+        };
+        let moment = join.at..join.at;
+        let mut others = self.processes_during(&moment).filter(is_other);
+        others.all(|it| self.member_of(it, join.at).is_none_or(|member| is_fenced(it, member)))
     }
 
     /// Faults of the database that overlap are one outage.
@@ -112,6 +120,15 @@ impl History {
         let mut earlier = self.faults().filter(|it| fails_writes(it) && it.at.time < during);
         let overlapping = earlier.find(|it| during <= it.at.time + it.duration + SETTLING_TIME);
         overlapping.map_or(during, |fault| self.start_of_outage(fault.at.time))
+    }
+
+    /// Whether a process crashes during a period, or a fault in it keeps the process from responding.
+    pub(crate) fn is_silent(&self, process: ProcessId, period: &Range<Moment>) -> bool {
+        let hits = |fault: &Observed<Fault>| silences(fault) && hosts_of(fault).contains(&process.host);
+        let overlaps =
+            |fault: &Observed<Fault>| fault.at < period.end && period.start.time < fault.at.time + fault.duration;
+        self.crash_of(process).is_some_and(|crash| period.contains(&crash))
+            || self.faults().any(|fault| hits(&fault) && overlaps(&fault))
     }
 
     /// Whether a member was unresponsive, so that others may have had to wait for it.

@@ -75,7 +75,7 @@ pub(super) fn cause(history: &History, activation: &Activation) -> Option<Cause>
         Some("panicked") if activation.grain == Grain::Lobby && end.has_planned_panic() => Cause::Panic,
         _ if is_relay && activation.has_moved() => Cause::Move,
         _ if end.is_evicted() => Cause::Eviction,
-        _ if end.has_rival() => Cause::Replaced,
+        _ if end.has_rival() || end.loses_a_merge() => Cause::Replaced,
         _ if is_movable && activation.has_moved() => return end.cause_in_transit(),
         Some("stopped") if is_relay && end.moves_during_a_failure() => Cause::Move,
         _ if !is_movable && end.has_other_writer() => Cause::OtherWriter,
@@ -142,6 +142,16 @@ impl End<'_> {
         let mut rivals =
             others.filter(|it| grain != Grain::Batcher && it.turns.iter().any(|it| self.life.contains(it)));
         rivals.any(|rival| [process, rival.process].iter().any(|it| self.history.may_be_evicted(it.host, &self.life)))
+    }
+
+    /// Without a database, the other cluster has had the grain too, and may have the newer state.
+    fn loses_a_merge(&self) -> bool {
+        let Activation { grain, process, began, .. } = *self.activation;
+        let mut others = self.history.activations.iter().filter(|it| it.grain == grain && it.process != process);
+        let has_rival = others.any(|it| it.began < self.life.end && it.ended.is_none_or(|ended| ended > began));
+        let may_lose = self.history.may_be_evicted(process.host, &self.life)
+            || self.history.has_late_network(process.host, &self.life);
+        has_rival && may_lose && self.history.may_have_second_cluster(&self.life)
     }
 
     /// A discard gives up a commit in doubt, which is reported as a stop.

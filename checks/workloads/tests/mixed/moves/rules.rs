@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use gristmill::monitoring::{ClusterEvent, Operation};
+use gristmill_testkit::internal::Event;
+
 use crate::change::Grain;
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::grains::movable::{Closed, Opened, StartFailed};
@@ -29,7 +32,8 @@ fn grain_never_starts_from_an_older_state(history: &History) -> Verdict {
         if found.opening != Some(old.opened.number) {
             let source = history.observed::<Opened>().find(|opened| Some(opened.number) == found.opening).unwrap();
             let hosts = [source.process.unwrap().host, old.activation.process.host];
-            let is_split = history.may_be_split(hosts, &(source.at..old.opened.at));
+            // A rival in a second cluster may also have begun later.
+            let is_split = history.may_be_split(hosts, &(source.at.min(old.opened.at)..source.at.max(old.opened.at)));
             ensure!(history.permits("Split brain", is_split), "{:?} follows {:?}", new.opened, old.opened);
             continue;
         }
@@ -123,11 +127,19 @@ fn member_takes_no_grain_in_its_warm_up(history: &History) -> Verdict {
             let warm = history.moment_at(start.time.saturating_sub(warm_up));
             let is_needed = lacks_a_host_that_joined(history, warm, &period)
                 || history.has_silent_member(&period)
+                || history
+                    .events_of(activation.process)
+                    .any(|event| period.contains(&event.at) && is_told_to_host(event))
                 || history.has_late_network(activation.process.host, &(start..start));
             ensure!(is_needed, "{activation:?} begins in a process that has started at {start:?}");
         }
     }
     Ok(())
+}
+
+/// A member that rejoins has no warm-up.
+const fn is_told_to_host(event: &Event) -> bool {
+    matches!(event, Event::Cluster(ClusterEvent::Ordered { operation: Operation::Host, .. }))
 }
 
 fn moves(history: &History) -> impl Iterator<Item = Succession<'_>> {

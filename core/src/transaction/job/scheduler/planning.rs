@@ -117,7 +117,10 @@ impl Scheduler {
                 Some(Obstacle::Lookahead | Obstacle::Limit(..)) => {}
             }
         }
-        (self.planned_changes == jobs.jobs.changes() && jobs.backlog.cancellations.is_empty()).then_some(until / 1_000)
+        // The jobs of a round count as ready before it is stored, and its commit may fail.
+        let has_unstored_round = self.attempts.keys().any(|job| jobs.get(job).is_none());
+        let is_planned = self.planned_changes == jobs.jobs.changes() && !has_unstored_round;
+        (is_planned && jobs.backlog.cancellations.is_empty()).then_some(until / 1_000)
     }
 
     /// Opens one job at a time, for the queue with the highest priority, and then with the fewest open jobs.

@@ -9,7 +9,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
-use crate::transaction::job::{Message, Request};
+use crate::transaction::job::{Message, Request, Round};
 use crate::transaction::{RowChange, RowScan, StoredCall, StoredJob, Transaction};
 
 const START: Duration = Duration::from_secs(1_000);
@@ -107,18 +107,24 @@ impl Grain {
         self.turn(|jobs, turn| jobs.apply(message, turn));
     }
 
-    fn store_round(&mut self) {
+    /// `None` if it is empty.
+    fn read_round(&mut self) -> Option<Round> {
         let limit = self.limit;
         let method = &|queue: Option<&str>| Some(if queue.is_none() { limit } else { Limit::NONE });
         let mut round = self.scheduler.plan(Limits { jobs: &self.jobs, revision: 1, method }, self.me, self.now).round;
         if round.is_empty() {
-            return;
+            return None;
         }
         let scan = |RowScan { keys, limit }| {
             self.rows.range(keys).take(limit).map(|(key, value)| (key.clone(), value.clone())).collect()
         };
         round.set_rows(round.scans(&smtp()).into_iter().map(scan).collect());
         self.scheduler.expect(&round, self.now);
+        Some(round)
+    }
+
+    fn store_round(&mut self) {
+        let Some(round) = self.read_round() else { return };
         let opened = Vec::from_iter(round.jobs().map(|(job, _)| job.clone()));
         self.turn(|jobs, turn| jobs.store_round(round, turn));
         for job in &opened {
@@ -309,4 +315,13 @@ fn any_sequence_of_calls_keeps_counts_and_limits() {
         assert_eq!(scheduler.queues.values().map(|queue| queue.attempts).sum::<usize>(), attempts().count());
         assert!(permits == 3 || permits < 3 && !attempts().any(|attempt| attempt.is_waiting()), "{scheduler:?}");
     }
+}
+
+/// After a crash, the job would otherwise wait for the next check of its limits.
+#[test]
+fn queue_is_not_idle_while_its_round_is_not_stored() {
+    let mut grain = Grain::new(Limit::NONE);
+    grain.enqueue("tenant", 1, MILLISECOND);
+    grain.read_round().unwrap();
+    assert_eq!(grain.scheduler.idle_until(&grain.jobs, 1, grain.now), None);
 }
