@@ -130,7 +130,7 @@ fn member_takes_no_grain_in_its_warm_up(history: &History) -> Verdict {
                 || history
                     .events_of(activation.process)
                     .any(|event| period.contains(&event.at) && is_told_to_host(event))
-                || history.has_late_network(activation.process.host, &(start..start));
+                || history.has_late_network(activation.process.host, &period);
             ensure!(is_needed, "{activation:?} begins in a process that has started at {start:?}");
         }
     }
