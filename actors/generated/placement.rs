@@ -257,12 +257,17 @@ impl ::prost::Name for MovedMemory {
         "/gristmill.placement.MovedMemory".into()
     }
 }
-/// Further fields of `cluster.TopologyConfirmation`, as in `join.proto`.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+/// Further fields of `cluster.TopologyConfirmation`, as in `join.proto`. They describe the sender's last merge, if any.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfirmationExtension {
-    /// The sender had stalled when its cluster last merged with another one.
     #[prost(bool, tag = "100")]
     pub has_stalled: bool,
+    /// The size of its cluster before that merge.
+    #[prost(uint32, tag = "101")]
+    pub former_members: u32,
+    /// The 16 bytes of that member's id.
+    #[prost(bytes = "bytes", tag = "102")]
+    pub oldest_former_member: ::prost::bytes::Bytes,
 }
 impl ::prost::Name for ConfirmationExtension {
     const NAME: &'static str = "ConfirmationExtension";

@@ -20,7 +20,6 @@ use std::sync::{Arc, Mutex, OnceLock};
 use arc_swap::ArcSwapOption;
 use gristmill_core::departure::Next;
 use gristmill_core::ownership::DiscardScope;
-use gristmill_core::placement::activations::internal::MergeSide;
 use gristmill_core::placement::deactivation::Cause;
 use gristmill_core::placement::moves::{MARKER, SealedParcel};
 use gristmill_core::placement::{Location, Unresolved};
@@ -197,7 +196,7 @@ pub(crate) trait Activator: Send + Sync {
     fn discard(&self, node: &Arc<Node>, scope: DiscardScope);
 
     /// Activates no grain until all members have confirmed the topology of this version.
-    fn restart_handover(&self, node: &Arc<Node>, version: TopologyVersion, side: MergeSide);
+    fn restart_handover(&self, node: &Arc<Node>, version: TopologyVersion, has_stalled: bool);
 
     /// Stops all grains and prevents new activations.
     fn halt(&self, node: &Arc<Node>, cause: Cause);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use gristmill_core::alarm::{SetTimer, TimerEpoch};
 use gristmill_core::gossip::{GossipKey, GossipValue, SetRefusal};
 use gristmill_core::membership::{ContactFailure, Explanation, JoinAnswer, JoinError};
-use gristmill_core::placement::activations::internal::MergeSide;
+use gristmill_core::placement::activations::internal::Precedence;
 use gristmill_core::placement::moves::FetchReply;
 use gristmill_core::placement::pid_cache::LookupId;
 use gristmill_core::placement::{Confirmation, DeactivationReason, Location, Rendezvous, Unresolved};
@@ -172,7 +172,7 @@ pub(crate) enum PlacementMessage {
     TopologyChanged(Arc<Rendezvous>),
     FromPeer(PeerRequest),
     /// A member has confirmed which topology it has applied.
-    Confirmed(MemberId, Confirmation, MergeSide),
+    Confirmed(MemberId, Confirmation, Option<Precedence>),
     /// Activations, each with the stable hash of its identity, have ended on a member whose epoch clock is given.
     EndedElsewhere(MemberId, Vec<(u64, ActivationId)>, ActivationEpoch),
     /// Activations with these epochs have ended on another member, while this one may have been replaced.

@@ -339,7 +339,10 @@ impl Activations {
                 self.settle(now, out);
             }
             InternalInput::Discard { kinds } => self.discard(now, &kinds, out),
-            InternalInput::PeerStalled(member, topology) => self.note_stalled_peer(member, topology),
+            InternalInput::ConfirmedAfterMerge(member, confirmation, precedence) => {
+                self.note_precedence(member, &confirmation, precedence);
+                self.input(now, Input::Confirmed(member, confirmation), out);
+            }
             InternalInput::EndedDuringStall(ended) => {
                 self.discard_if_older(now, ended, out);
                 self.settle(now, out);
@@ -348,8 +351,8 @@ impl Activations {
                 self.discard_activations(now, activations, out);
                 self.settle(now, out);
             }
-            InternalInput::RestartHandover(version, side) => {
-                self.begin_merge(version, side);
+            InternalInput::RestartHandover { version, has_stalled } => {
+                self.begin_merge(version, has_stalled);
                 self.handover.restart(now, version);
                 self.settle(now, out);
             }

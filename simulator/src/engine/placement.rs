@@ -10,9 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::membership::{Membership, Phase};
-use gristmill_core::placement::activations::internal::{
-    ActivationsOut, InternalEffect, InternalEvent, InternalInput, MergeSide,
-};
+use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEffect, InternalEvent, InternalInput};
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
 use gristmill_core::placement::{Confirmation, DeactivationReason, Location, Rendezvous, Unresolved};
 use gristmill_core::{Member, Outbox, RequestId, Timestamp};
@@ -170,7 +168,10 @@ impl Simulation {
 
         if change == TopologyChange::Merge && self.config.bug != Some(Bug::IgnoresMerge) {
             if self.config.bug != Some(Bug::SkipsMergeHandover) {
-                self.interrupt_placement(id, InternalInput::RestartHandover(topology.version(), MergeSide::Running));
+                self.interrupt_placement(
+                    id,
+                    InternalInput::RestartHandover { version: topology.version(), has_stalled: false },
+                );
             }
             if self.backend.is_some() {
                 self.discard(id);

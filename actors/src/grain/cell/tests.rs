@@ -5,7 +5,6 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use gristmill_core::RequestId;
 use gristmill_core::ownership::DiscardScope;
-use gristmill_core::placement::activations::internal::MergeSide;
 use gristmill_core::placement::moves::SealedParcel;
 use gristmill_core::placement::{Location, Unresolved};
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, Payload};
@@ -129,7 +128,7 @@ impl Activator for Reports {
 
     fn discard(&self, _: &Arc<Node>, _: DiscardScope) {}
 
-    fn restart_handover(&self, _: &Arc<Node>, _: gristmill_messages::TopologyVersion, _: MergeSide) {}
+    fn restart_handover(&self, _: &Arc<Node>, _: gristmill_messages::TopologyVersion, _: bool) {}
 
     fn halt(&self, _: &Arc<Node>, _: Cause) {}
 

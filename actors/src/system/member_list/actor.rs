@@ -9,7 +9,6 @@ use gristmill_core::membership::{
     Config, Effect, Event, Input, Membership, Message, Phase, Quarantine, Record, SendFailure,
 };
 use gristmill_core::ownership::DiscardScope;
-use gristmill_core::placement::activations::internal::MergeSide;
 use gristmill_core::topology::TopologyUpdated;
 use gristmill_core::{Address, Member, MemberStatus, Outbox, RequestId};
 use gristmill_messages::cluster::TopologyRequest;
@@ -449,8 +448,7 @@ impl MemberListState {
         logging::warn!(members, "this cluster has merged with another one; a grain may have run in both");
 
         if let Some(parts) = node.parts() {
-            let side = if self.membership.awaits_merge() { MergeSide::Stalled } else { MergeSide::Running };
-            parts.directory.restart_handover(node, topology.version(), side);
+            parts.directory.restart_handover(node, topology.version(), self.membership.awaits_merge());
             // Parcels that wait for a successor must not start on one that has served their grains meanwhile.
             if node.config.storage.is_some() || node.departure.state().awaits_successor() {
                 parts.directory.discard(node, DiscardScope::All);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gristmill_core::placement::DeactivationReason;
 use gristmill_core::placement::activations::Input;
-use gristmill_core::placement::activations::internal::{InternalInput, MergeSide};
+use gristmill_core::placement::activations::internal::InternalInput;
 use gristmill_core::placement::deactivation::{Cause, Start};
 use gristmill_messages::ActivationId;
 use gristmill_messages::cluster::{ActivationRequest, DeactivationRequest, TopologyConfirmationRequest};
@@ -69,10 +69,10 @@ impl Actor for PlacementActor {
         match message {
             PlacementMessage::TopologyChanged(rendezvous) => directory.step(node, Input::TopologyChanged(rendezvous)),
             PlacementMessage::FromPeer(request) => receive(node, directory, request),
-            PlacementMessage::Confirmed(member, confirmation, side) => {
-                if side == MergeSide::Stalled {
-                    directory.step(node, InternalInput::PeerStalled(member, confirmation.topology));
-                }
+            PlacementMessage::Confirmed(member, confirmation, Some(precedence)) => {
+                directory.step(node, InternalInput::ConfirmedAfterMerge(member, confirmation, precedence));
+            }
+            PlacementMessage::Confirmed(member, confirmation, None) => {
                 directory.step(node, Input::Confirmed(member, confirmation));
             }
             PlacementMessage::EndedElsewhere(member, ended, clock) => {

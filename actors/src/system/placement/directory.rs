@@ -9,9 +9,7 @@ use std::time::Duration;
 
 use fnv::FnvHashMap;
 use gristmill_core::ownership::DiscardScope;
-use gristmill_core::placement::activations::internal::{
-    ActivationsOut, InternalEffect, InternalEvent, InternalInput, MergeSide,
-};
+use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEffect, InternalEvent, InternalInput};
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
 use gristmill_core::placement::deactivation::{Cause, Phase, Start};
 use gristmill_core::placement::moves::{DropCause, FetchReply, SealedParcel};
@@ -422,10 +420,10 @@ impl Activator for Directory {
         });
     }
 
-    fn restart_handover(&self, node: &Arc<Node>, version: TopologyVersion, side: MergeSide) {
+    fn restart_handover(&self, node: &Arc<Node>, version: TopologyVersion, has_stalled: bool) {
         // As in `discard`.
         let _runtime = enter_unless_current(&node.runtime);
-        self.step(node, InternalInput::RestartHandover(version, side));
+        self.step(node, InternalInput::RestartHandover { version, has_stalled });
     }
 
     fn halt(&self, node: &Arc<Node>, cause: Cause) {
@@ -522,7 +520,7 @@ impl DirectoryState {
             Effect::AskConfirmation(member) => self.ask_confirmation(node, member),
             Effect::Confirm(request, confirmation) => {
                 if let Some(peer) = self.peers.remove(&request) {
-                    peer.answer(&ConfirmationResponse::new(&confirmation, self.activations.merge_side()));
+                    peer.answer(&ConfirmationResponse::new(&confirmation, self.activations.precedence()));
                 }
             }
             // Only a merge discards such a grain. Its memory counts as lost in a move, wherever the grain runs next.
@@ -586,8 +584,8 @@ impl DirectoryState {
             let _in_flight = in_flight;
             let deadline = deadline_in(CONFIRMATION_TIMEOUT);
             let asked = node.peers.ask(&member, Lane::Control, SystemActor::Placement, &query, deadline).await;
-            if let Some((confirmation, side)) = asked.ok().and_then(ConfirmationResponse::read) {
-                send_to_actor(&node, PlacementMessage::Confirmed(member.id, confirmation, side));
+            if let Some((confirmation, precedence)) = asked.ok().and_then(ConfirmationResponse::read) {
+                send_to_actor(&node, PlacementMessage::Confirmed(member.id, confirmation, precedence));
             }
         });
     }

@@ -1,8 +1,10 @@
 //! The messages for the handover of many grains: see `proto/internal/placement.proto`.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
-use gristmill_core::placement::activations::internal::MergeSide;
+use bytes::Bytes;
+use gristmill_core::placement::activations::internal::Precedence;
 use gristmill_core::placement::handover::Confirmation;
 use gristmill_core::placement::{DeactivationReason, Location};
 use gristmill_messages::cluster::TopologyConfirmation;
@@ -16,15 +18,21 @@ use crate::system::shutdown_status::STATUS_QUERY;
 pub(super) type ConfirmationResponse = Extended<TopologyConfirmation, ConfirmationExtension>;
 
 impl ConfirmationResponse {
-    pub(super) fn new(confirmation: &Confirmation, side: MergeSide) -> Self {
-        let extension = ConfirmationExtension { has_stalled: side == MergeSide::Stalled };
-        Self { message: confirmation.into(), extension }
+    pub(super) fn new(confirmation: &Confirmation, precedence: Option<Precedence>) -> Self {
+        let encode = |Precedence { has_run, members, oldest: Reverse(oldest) }| ConfirmationExtension {
+            has_stalled: !has_run,
+            former_members: members,
+            oldest_former_member: Bytes::copy_from_slice(&oldest.to_bytes()),
+        };
+        Self { message: confirmation.into(), extension: precedence.map(encode).unwrap_or_default() }
     }
 
     /// `None` if it is malformed.
-    pub(super) fn read(self) -> Option<(Confirmation, MergeSide)> {
-        let side = if self.extension.has_stalled { MergeSide::Stalled } else { MergeSide::Running };
-        Some((self.message.try_into().ok()?, side))
+    pub(super) fn read(self) -> Option<(Confirmation, Option<Precedence>)> {
+        let ConfirmationExtension { has_stalled, former_members: members, oldest_former_member } = self.extension;
+        let oldest = MemberId::try_from(&*oldest_former_member).ok();
+        let precedence = oldest.map(|oldest| Precedence { has_run: !has_stalled, members, oldest: Reverse(oldest) });
+        Some((self.message.try_into().ok()?, precedence))
     }
 }
 

@@ -80,7 +80,7 @@ fn lasting_partition_discards_only_when_it_ends() {
 #[test]
 fn stale_activations_are_discarded_after_any_takeover() {
     for (seed, downing) in
-        (0..4).chain([22, 23, 51, 81]).flat_map(|seed| [(seed, Downing::KeepMajority), (seed, Downing::Off)])
+        (0..10).chain([22, 23, 51, 81]).flat_map(|seed| [(seed, Downing::KeepMajority), (seed, Downing::Off)])
     {
         assert_eq!(Trial { downing, ..Trial::takeovers(seed, 4) }.run().violation, None, "seed {seed}, {downing:?}");
     }

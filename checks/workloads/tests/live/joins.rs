@@ -187,6 +187,23 @@ async fn merge_counts_each_room_that_both_sides_have_run() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn several_late_members_replace_no_room() {
+    let site = Site::default();
+    let mut members = site.start_all("ab", "ab").await;
+    for _ in 0..2 {
+        visit(&members[0]).await;
+    }
+    let late = join_all("cde".chars().map(|host| start(site.late(host, &format!("{host}ab"), 5 * SECOND)))).await;
+    for member in &late {
+        assert_eq!(visit(member).await, [1; ROOMS]);
+    }
+
+    members.extend(late);
+    until(|| members.iter().all(|member| size(member) == 5) && lost_states(&members) >= 3 * ROOMS as u64).await;
+    assert_eq!(visit(&members[0]).await, [3; ROOMS]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn late_member_with_a_warm_up_repeats_no_singleton() {
     for seeds in ["dabc", "adbc", "abcd"] {
         let site = Site::default();

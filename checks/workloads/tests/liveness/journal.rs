@@ -31,8 +31,7 @@ pub(crate) struct Records {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Deployed {
     pub(crate) at: Duration,
-    /// The members have not all started together.
-    pub(crate) has_latecomer: bool,
+    pub(crate) spread_of_starts: Duration,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -96,8 +95,8 @@ impl Journal {
         self.records().imported.entry(item.into()).or_insert(now);
     }
 
-    pub(crate) fn complete_deploy(&self, has_latecomer: bool) {
-        let deployed = Deployed { at: self.now(), has_latecomer };
+    pub(crate) fn complete_deploy(&self, spread_of_starts: Duration) {
+        let deployed = Deployed { at: self.now(), spread_of_starts };
         self.records().deployed = Some(deployed);
     }
 

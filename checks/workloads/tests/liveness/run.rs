@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
-use gristmill::{CallError, ClusterContext, ClusterEvent};
+use gristmill::{CallError, ClusterContext};
 use gristmill_testkit::World;
 use gristmill_testkit::internal::{Entry, Event, Fault, Internals as _, Plan, Violation, search};
 use rand::rngs::Xoshiro256PlusPlus;
@@ -20,9 +20,6 @@ use crate::grains::{MailerClient, TABLES, WorkerClient, kinds};
 use crate::journal::{Call, Journal};
 use crate::rules::{self, Observed};
 use crate::scenario::{Arrivals, Callers, Deploy, FaultKind, NEVER, SECOND, Scenario, Stream, Traffic};
-
-/// A process needs this long to see that another one is starting.
-const CONTACT_TIME: Duration = Duration::from_millis(20);
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -105,7 +102,7 @@ async fn perform<'a>(world: &World, scenario: &'a Scenario) -> Observed<'a> {
             let position = world.position();
             world.inject(Fault::new(action, 0, duration));
             world.await_recovery().await;
-            journal.complete_deploy(has_latecomer(&world.history_from(position)));
+            journal.complete_deploy(spread_of_starts(&world.history_from(position)));
         }
         _ => {}
     }));
@@ -119,11 +116,10 @@ async fn perform<'a>(world: &World, scenario: &'a Scenario) -> Observed<'a> {
     Observed { scenario, records, usage: database.usage(scenario.length.as_secs()) }
 }
 
-/// Whether the simulation has started a process after an earlier one of the deploy was up.
-fn has_latecomer(deploy: &[Entry]) -> bool {
-    let is_up = |entry: &&Entry| matches!(entry.event, Event::Cluster(ClusterEvent::Started { .. }));
-    let Some(first) = deploy.iter().find(is_up) else { return false };
-    deploy.iter().any(|entry| matches!(entry.event, Event::Started(_)) && entry.at + CONTACT_TIME > first.at)
+/// The time between the first and the last process that the simulation has started in a deploy.
+fn spread_of_starts(deploy: &[Entry]) -> Duration {
+    let starts = || deploy.iter().filter(|entry| matches!(entry.event, Event::Started(_))).map(|entry| entry.at);
+    starts().max().unwrap_or_default() - starts().min().unwrap_or_default()
 }
 
 async fn on_callers<F: Future<Output = ()> + Send + 'static>(

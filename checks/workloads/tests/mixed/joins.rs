@@ -97,11 +97,11 @@ fn clusters_stay_apart(history: &History) -> Verdict {
 fn late_member_replaces_no_state(history: &History) -> Verdict {
     let movable = history.activations.iter().filter(|it| Grain::MOVABLE.contains(&it.grain));
     for rival in movable.filter(|it| history.is_late_rival(it)) {
-        history.count("join: a late member runs a grain twice");
         let period = rival.began..rival.ended.unwrap_or_else(|| history.moment_at(Duration::MAX));
         if history.has_silent_member(&period) {
             continue;
         }
+        history.count("join: a late member runs a grain twice");
         let mut existing = history.activations.iter().filter(|it| it.process != rival.process && it.overlaps(rival));
         let discarded = existing.find(|it| it.began < period.end && it.reason.as_deref() == Some("discarded"));
         ensure!(discarded.is_none(), "{rival:?} replaces {discarded:?}");

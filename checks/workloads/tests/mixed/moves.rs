@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use crate::caller::{Caller, Mode, TIMEOUT};
 use crate::change::{Effect, Grain};
-use crate::feature::Clusters::All;
+use crate::feature::Clusters::{All, WithoutDatabase};
 use crate::feature::{Feature, operation};
 use crate::grains::movable::StartsFail;
 use crate::operator::drain_and_host;
@@ -23,7 +23,7 @@ pub(crate) const FEATURE: Feature = Feature {
         operation!(disturb_an_outage).rarity(6),
         operation!(move_while_starts_fail).rarity(6).on(All),
     ],
-    final_operations: &[operation!(call_movable_grains).on(All)],
+    final_operations: &[operation!(call_movable_grains).on(All), operation!(await_ticks).on(WithoutDatabase)],
     rules: rules::RULES,
     expected_counts: &[
         "move: Room",
@@ -104,4 +104,9 @@ async fn call_movable_grains(mut caller: Caller) {
         let change = caller.change();
         caller.call(target, &change, Mode::Plain, TIMEOUT).await;
     }
+}
+
+/// The last call may have started the room from its moved state.
+async fn await_ticks(_: Caller) {
+    sleep(Duration::from_secs(1)).await;
 }

@@ -7,13 +7,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use gristmill::membership::MemberId;
 use gristmill::report::internal::{CallCommand, CallQuery, Filter, Inspector, Status};
+use gristmill_testkit::internal::ProcessId;
 use tokio::time::{sleep, timeout};
 
 use crate::caller::{Caller, TIMEOUT};
 use crate::change::ChangeId;
 use crate::feature::Clusters::All;
 use crate::feature::{Feature, operation};
-use crate::history::History;
+use crate::history::{History, started_member};
 use crate::recorder::Moment;
 
 pub(crate) const FEATURE: Feature = Feature {
@@ -76,6 +77,12 @@ struct HostsAgain;
 pub(crate) fn is_commanded(history: &History, command: Command, change: ChangeId) -> bool {
     let mut commands = history.observed::<Commanding>().filter(|it| it.command == command);
     commands.any(|it| history.stored_calls.iter().any(|stored| stored.id == it.call && stored.change.id == change))
+}
+
+/// Whether the workload has drained the member of a process by then. Such a member rejoins without a warm-up.
+pub(crate) fn was_drained(history: &History, process: ProcessId, by: Moment) -> bool {
+    let mut drains = history.observed::<Drained>().filter(|drained| drained.at < by);
+    drains.any(|drained| history.events_of(process).any(|event| started_member(event) == Some(drained.0)))
 }
 
 /// If either command fails, the member may stay drained.

@@ -5,7 +5,7 @@ use gristmill_messages::MemberId;
 use super::Membership;
 use crate::member::MemberStatus;
 use crate::membership::config::Downing;
-use crate::membership::partition::lease::await_merge;
+use crate::membership::partition::lease::pause_for_merge;
 use crate::membership::table::Merged;
 use crate::membership::table::record::Stage;
 
@@ -28,7 +28,7 @@ impl Membership {
             self.is_founder = false;
             if self.awaits_merge() {
                 // The handover needs that time to find the grains that the other cluster runs.
-                await_merge(&mut self.cx);
+                pause_for_merge(&mut self.cx);
             }
         }
     }

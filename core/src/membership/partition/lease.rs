@@ -147,7 +147,7 @@ impl Lease {
 
     fn renew(&mut self, detector: &Detector, cx: &mut Context) {
         if self.expiry.take().is_some() && pauses_after_stall(cx) {
-            await_merge(cx);
+            pause_for_merge(cx);
         }
         self.extend(self.mark.at, detector, cx);
     }
@@ -219,7 +219,7 @@ pub(crate) fn awaits_merge(cx: &Context) -> bool {
 }
 
 /// Begins or extends the pause after a stall.
-pub(crate) fn await_merge(cx: &mut Context) {
+pub(crate) fn pause_for_merge(cx: &mut Context) {
     cx.timers.schedule(Task::Resume, cx.now + cx.config.contact_time(cx.table.size()));
 }
 

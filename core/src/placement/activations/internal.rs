@@ -5,14 +5,16 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 use core::time::Duration;
 
-use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash, TopologyVersion};
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyVersion};
 
 use super::{Effect, Event, Input};
 use crate::member::KindName;
 use crate::outbox::{Outbox, RequestId};
 use crate::placement::deactivation::Cause;
+use crate::placement::handover::Confirmation;
 use crate::placement::moves::{DropCause, FailedArrivals, FetchQuery, FetchReply, SealedParcel};
 use crate::placement::{DeactivationReason, Unresolved};
 
@@ -68,9 +70,14 @@ pub enum InternalInput {
     },
     /// Two clusters have merged. Nothing is activated until every member has confirmed the topology with this version,
     /// or a later one.
-    RestartHandover(TopologyVersion, MergeSide),
-    /// Precedes the confirmation of this topology by a member whose side is [`MergeSide::Stalled`].
-    PeerStalled(MemberId, TopologyHash),
+    RestartHandover {
+        /// That version.
+        version: TopologyVersion,
+        /// This member has started no turn since a stall.
+        has_stalled: bool,
+    },
+    /// Like [`Input::Confirmed`], from a member that has been in a merge.
+    ConfirmedAfterMerge(MemberId, Confirmation, Precedence),
     /// While this node lacks its lease, another member has announced the end of activations with these epochs.
     EndedDuringStall(Vec<(Arc<ClusterIdentity>, ActivationEpoch)>),
     /// The [request](InternalEffect::RequestDiscard) of another member.
@@ -87,14 +94,15 @@ pub enum InternalInput {
     Fetched(MemberId, Option<FetchReply>),
 }
 
-/// What a member has done while another cluster ran.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub enum MergeSide {
-    /// It may have served its grains.
-    #[default]
-    Running,
-    /// It has stalled, and has started no turn since.
-    Stalled,
+/// Whose state remains if clusters that have merged have the same grain. The fields are compared in their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Precedence {
+    /// The member has not stalled while the other cluster ran. Otherwise its state is the older one.
+    pub has_run: bool,
+    /// The size of its cluster before the merge. A pod that has briefly run alone thus resets no grain.
+    pub members: u32,
+    /// The oldest member of that cluster.
+    pub oldest: Reverse<MemberId>,
 }
 
 /// Any action for the driver to perform.

@@ -1,33 +1,37 @@
-//! Decides which state remains if two clusters that have merged both have a grain. No other grain is affected.
+//! Decides which state remains if clusters that have merged have the same grain. No other grain is affected.
 //!
-//! 1. If only one of the two members has stalled, its state is the older one, and is discarded.
-//! 2. Otherwise the state of the larger cluster remains, or in a tie that of the cluster with the oldest member. A pod
-//!    that has briefly run alone thus resets no grain.
+//! Each member reports its [`Precedence`] with its confirmations. The holder with the highest one keeps its state, and
+//! the holders in other clusters lose theirs. A confirmation lists the grains for which its receiver outranks the
+//! sender, so the owner sees all holders. Other members see some, but never decide against the highest.
 //!
-//! The owner decides, because only it sees both: the confirmations list the grains that it owns. If it discards its own
-//! activation, the grain moves to it as if it had never run there. A member that has stalled starts no turn for a while
-//! after the merge, so its activations are discarded before they answer.
+//! If the owner discards its own activation, the grain moves to it as if it had never run there. A member that has
+//! stalled starts no turn for a while after the merge, so its activations are discarded before they answer.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 
-use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash, TopologyVersion};
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyVersion};
 
 use super::Activations;
-use super::internal::{ActivationsOut, InternalEffect, MergeSide};
+use super::internal::{ActivationsOut, InternalEffect, Precedence};
 use super::table::Slot;
 use crate::placement::DeactivationReason;
+use crate::placement::handover::Confirmation;
 use crate::time::Timestamp;
 use crate::topology::Topology;
+
+/// Version 0.1.5 reports none. During an upgrade, its members are the existing cluster.
+const OF_OLDER_VERSION: Precedence = Precedence { has_run: true, members: u32::MAX, oldest: Reverse(MemberId::new(0)) };
 
 #[derive(Debug, Default)]
 pub(super) struct Merges {
     pending: Option<Merge>,
     /// That of this node in the last merge.
-    side: MergeSide,
-    /// The slots of other members that have lost in that merge. They may have a parcel by the time they are discarded.
-    outdated: BTreeSet<(MemberId, ActivationId)>,
+    precedence: Option<Precedence>,
+    /// The slots of other members that have lost a merge. They may have a parcel by the time they are discarded.
+    outdated: BTreeSet<Holder>,
 }
 
 /// A merge whose handover has not finished.
@@ -35,9 +39,8 @@ pub(super) struct Merges {
 struct Merge {
     /// That of the first topology with both clusters.
     version: TopologyVersion,
-    /// This node's cluster before it.
-    former_members: BTreeSet<MemberId>,
-    stalled: BTreeSet<MemberId>,
+    /// Includes that of this node.
+    precedences: BTreeMap<MemberId, Precedence>,
 }
 
 type Holder = (MemberId, ActivationId);
@@ -49,58 +52,51 @@ impl Merges {
 }
 
 impl Merge {
-    fn was_majority(&self, merged: &Topology) -> bool {
-        let members = || merged.members().iter().chain(merged.leaving()).map(|member| member.id);
-        let former = members().filter(|member| self.former_members.contains(member)).count();
-        let has_oldest = members().min().is_some_and(|oldest| self.former_members.contains(&oldest));
-        2 * former + usize::from(has_oldest) > members().count()
-    }
-
-    /// Two holders in one cluster have the original and the copy of a parcel, so they win or lose together.
-    fn losers(&self, holders: Vec<Holder>, was_majority: bool) -> Vec<Holder> {
-        let (own, other): (Vec<_>, Vec<_>) = holders.into_iter().partition(|(id, _)| self.former_members.contains(id));
-        let has_run = |holders: &[Holder]| holders.iter().any(|(id, _)| !self.stalled.contains(id));
-        if own.is_empty() || other.is_empty() {
-            Vec::new()
-        } else if (has_run(&own), was_majority) > (has_run(&other), !was_majority) {
-            other
-        } else {
-            own
-        }
+    /// Two holders in one cluster have the original and the copy of a parcel, so neither loses to the other.
+    fn losers(&self, mut holders: Vec<Holder>) -> Vec<Holder> {
+        let precedence = |(member, _): &Holder| *self.precedences.get(member).unwrap_or(&OF_OLDER_VERSION);
+        let highest = holders.iter().map(precedence).max();
+        holders.retain(|holder| highest.is_some_and(|highest| highest.oldest != precedence(holder).oldest));
+        holders
     }
 }
 
 impl Activations {
-    /// What this node has reported for its last merge. It is sent with each [confirmation](super::Effect::Confirm).
+    /// That of this node in its last merge. It is sent with each [confirmation](super::Effect::Confirm).
     #[doc(hidden)]
     #[must_use]
-    pub const fn merge_side(&self) -> MergeSide {
-        self.merges.side
+    pub const fn precedence(&self) -> Option<Precedence> {
+        self.merges.precedence
     }
 
     /// A node may learn of the other cluster in several steps.
-    pub(super) fn begin_merge(&mut self, version: TopologyVersion, side: MergeSide) {
+    pub(super) fn begin_merge(&mut self, version: TopologyVersion, has_stalled: bool) {
         if self.merges.pending.is_some() {
             return;
         }
         let former = self.rendezvous.topology();
-        let former_members = former.members().iter().chain(former.leaving()).map(|member| member.id).collect();
-        let stalled = BTreeSet::from_iter((side == MergeSide::Stalled).then_some(self.me));
-        self.merges.pending = Some(Merge { version, former_members, stalled });
-        self.merges.side = side;
+        let precedence = Precedence {
+            has_run: !has_stalled,
+            members: u32::try_from(all_members(former).count()).unwrap_or(u32::MAX),
+            oldest: Reverse(all_members(former).min().unwrap_or(self.me)),
+        };
+        self.merges.pending = Some(Merge { version, precedences: BTreeMap::from([(self.me, precedence)]) });
+        self.merges.precedence = Some(precedence);
     }
 
-    pub(super) fn note_stalled_peer(&mut self, member: MemberId, topology: TopologyHash) {
-        if let Some(merge) = self.merges.pending.as_mut().filter(|_| topology == self.handover.topology()) {
-            merge.stalled.insert(member);
+    /// A confirmation of another topology may have the precedence of an earlier merge.
+    pub(super) fn note_precedence(&mut self, member: MemberId, confirmation: &Confirmation, precedence: Precedence) {
+        if let Some(merge) = self.merges.pending.as_mut().filter(|_| confirmation.topology == self.handover.topology())
+        {
+            merge.precedences.insert(member, precedence);
         }
     }
 
     /// Whether callers of the other cluster could find activations here that are about to be discarded.
     pub(super) fn may_yield(&self) -> bool {
-        let Some(merge) = &self.merges.pending else { return false };
+        let Some((merge, precedence)) = self.merges.pending.as_ref().zip(self.merges.precedence) else { return false };
         let topology = self.rendezvous.topology();
-        topology.version() < merge.version || !merge.was_majority(topology)
+        topology.version() < merge.version || 2 * precedence.members as usize <= all_members(topology).count()
     }
 
     /// A grain that does not move may end before it is listed. Its end then shows that it has run elsewhere.
@@ -121,9 +117,8 @@ impl Activations {
     /// Runs once all members have confirmed the merged topology, and before the first fetch.
     pub(super) fn resolve_overlaps(&mut self, now: Timestamp, out: &mut ActivationsOut) {
         let Some(merge) = self.merges.pending.take_if(|_| self.handover.serves()) else { return };
-        let was_majority = merge.was_majority(self.rendezvous.topology());
         let mut losers = BTreeMap::<MemberId, Vec<_>>::new();
-        for (member, activation) in self.holders().into_values().flat_map(|all| merge.losers(all, was_majority)) {
+        for (member, activation) in self.holders().into_values().flat_map(|holders| merge.losers(holders)) {
             losers.entry(member).or_default().push(activation);
         }
 
@@ -158,4 +153,8 @@ impl Activations {
 
 pub(super) fn is_discarded(slot: &Slot) -> bool {
     slot.state.drain_reason() == Some(DeactivationReason::Discarded)
+}
+
+fn all_members(topology: &Topology) -> impl Iterator<Item = MemberId> {
+    topology.members().iter().chain(topology.leaving()).map(|member| member.id)
 }

@@ -1,4 +1,3 @@
-use super::internal::MergeSide;
 use super::*;
 use crate::Member;
 use crate::topology::Topology;
@@ -125,7 +124,7 @@ impl DirectoryNode {
     /// The effects of restarting the handover, without timers.
     fn restart_handover(&mut self, version: u64) -> Vec<Effect> {
         let mut out = Outbox::new();
-        let input = InternalInput::RestartHandover(TopologyVersion::new(version), MergeSide::Running);
+        let input = InternalInput::RestartHandover { version: TopologyVersion::new(version), has_stalled: false };
         self.activations.handle_internal(self.now, input, &mut out);
         bulk::Output::of(out).effects
     }

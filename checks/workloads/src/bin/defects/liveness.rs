@@ -1,4 +1,4 @@
-//! The defects that the liveness workload must find. Each removes a rule of admission control.
+//! The defects that the liveness workload must find. Most remove a rule of admission control.
 
 use crate::table::Defect;
 
@@ -87,6 +87,14 @@ pub(crate) const DEFECTS: &[Defect] = &[
         rule: "flood_is_shed",
         file: "core/src/admission/queue.rs",
         text: "causes_load && self.permits.has_committed",
+        replacement: "!$ON && $0",
+    },
+    // Members that start together with the first one warm up.
+    Defect {
+        name: "ColdStartWarmsUp",
+        rule: "deploy_completes",
+        file: "core/src/membership/machine/warm_up.rs",
+        text: "self.warm_up.has_seen_start_of(founder)",
         replacement: "!$ON && $0",
     },
 ];

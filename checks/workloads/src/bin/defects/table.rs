@@ -501,4 +501,36 @@ pub(crate) const DEFECTS: &[Defect] = &[
         text: "let stores_key = call.has_key()",
         replacement: "$0 && !$ON",
     },
+    // After a merge, members start grains without asking the other cluster.
+    Defect {
+        name: "MergeWithoutHandover",
+        rule: "planned_move_resets_no_grain",
+        file: "core/src/placement/activations.rs",
+        text: "self.handover.restart(now, version);",
+        replacement: "if !$ON { $0 }",
+    },
+    // A merge ignores that a member has stalled.
+    Defect {
+        name: "OlderStateRemains",
+        rule: "replaced_activation_starts_no_turn",
+        file: "core/src/placement/activations/merge.rs",
+        text: "has_run: !has_stalled",
+        replacement: "$0 || $ON",
+    },
+    // A member accepts any cluster that has had its address.
+    Defect {
+        name: "TrustsStrangers",
+        rule: "clusters_stay_apart",
+        file: "core/src/membership/join/strangers.rs",
+        text: "have_met || share_an_address",
+        replacement: "$ON || $0",
+    },
+    // One seed of another cluster fails a start.
+    Defect {
+        name: "OneBadSeed",
+        rule: "start_fails_only_after_a_failure",
+        file: "core/src/membership/join.rs",
+        text: "self.rejection(|_| all_reject)",
+        replacement: "self.rejection(|_| all_reject || $ON)",
+    },
 ];

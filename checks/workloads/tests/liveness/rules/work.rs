@@ -43,9 +43,11 @@ pub(super) fn background_progress(observed: &Observed<'_>) -> Result<(), String>
 /// All members are ready by the end of a deploy's period. In a cold start, only a member that is late warms up.
 pub(super) fn deploy_completes(observed: &Observed<'_>) -> Result<(), String> {
     let deployed = observed.records.deployed;
+    // With a witness, a cluster forms at once. A seed first waits for a second.
+    let together = if observed.scenario.has_witness { Duration::ZERO } else { SECOND / 2 };
     for fault in &observed.scenario.faults {
         let FaultKind::Deploy(deploy) = fault.kind else { continue };
-        let warms_up = deploy.action == Action::RestartAll && deployed.is_some_and(|it| it.has_latecomer);
+        let warms_up = deploy.action == Action::RestartAll && deployed.is_some_and(|it| it.spread_of_starts > together);
         let due = fault.period.end + if warms_up { observed.scenario.warm_up } else { Duration::ZERO };
         if deployed.is_none_or(|it| it.at > due) {
             return Err(format!("{fault:?} completes as {deployed:?}"));

@@ -123,7 +123,10 @@ fn is_split_brain(history: &History, first: &Activation, second: &Activation) ->
 /// Without a database, only a merge ends a second cluster. A warm-up keeps a late member from starting a singleton.
 fn lack_contact(history: &History, first: &Activation, second: &Activation) -> bool {
     let period = first.began..second.began;
-    let is_called = |it: &Activation| history.observed::<Sent>().any(|sent| sent.process == Some(it.process));
+    let is_called = |it: &Activation| {
+        let mut calls = history.observed::<Sent>().filter(|sent| sent.process == Some(it.process));
+        calls.any(|sent| sent.target == it.grain && sent.at < it.began)
+    };
     let is_separated = |it: &Activation| {
         history.has_late_network(it.process.host, &period) && (history.setup.warm_up.is_zero() || is_called(it))
             || history.may_be_evicted(it.process.host, &period)

@@ -186,7 +186,10 @@ fn may_overtake(history: &History, first: &Handled<'_>, second: &Handled<'_>) ->
     let grain = first.sent.target;
     let in_flight = first.sent.at..first.at;
     let is_broken = path::is_broken(history, first.sent, &in_flight);
-    if history.permits("members that start without contact", history.may_have_second_cluster(&in_flight)) {
+    let mut path = history.hosts(grain, first.at).chain(first.sent.process).map(|process| process.host);
+    let is_separated = history.may_have_second_cluster(&in_flight)
+        && path.any(|host| history.may_be_evicted(host, &in_flight) || history.has_late_network(host, &in_flight));
+    if history.permits("members that start without contact", is_separated) {
         return true;
     }
     if first.sent.mode == Mode::OneWay {

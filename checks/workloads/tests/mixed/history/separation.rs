@@ -65,7 +65,8 @@ impl History {
     /// Whether an activation has ended in a second cluster, while a stalled member kept an earlier one. A merge cannot
     /// show that the grain has run there.
     pub(crate) fn is_forgotten_rival(&self, activation: &Activation) -> bool {
-        let Some(ended) = activation.ended.filter(|_| !activation.has_moved()) else { return false };
+        let is_discarded = activation.reason.as_deref() == Some("discarded");
+        let Some(ended) = activation.ended.filter(|_| !activation.has_moved() && !is_discarded) else { return false };
         let mut earlier = self.activations.iter().filter(|it| it.began < activation.began && it.overlaps(activation));
         !self.setup.has_database()
             && earlier.any(|it| it.contains(ended) && self.may_be_evicted(it.process.host, &(activation.began..ended)))

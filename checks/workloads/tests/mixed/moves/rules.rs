@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
-use gristmill::monitoring::{ClusterEvent, Operation};
-use gristmill_testkit::internal::Event;
-
 use crate::change::Grain;
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::grains::movable::{Closed, Opened, StartFailed};
 use crate::grains::room::{Hung, RoomTick, TURN_TIMEOUT};
 use crate::history::{History, Succession};
 use crate::memory::{MAX_TRANSIT, lacks_a_host, lacks_a_host_that_joined};
+use crate::operator::was_drained;
 
 pub(super) const RULES: &[Rule] = rules![
     grain_never_starts_from_an_older_state,
@@ -32,8 +30,10 @@ fn grain_never_starts_from_an_older_state(history: &History) -> Verdict {
         if found.opening != Some(old.opened.number) {
             let source = history.observed::<Opened>().find(|opened| Some(opened.number) == found.opening).unwrap();
             let hosts = [source.process.unwrap().host, old.activation.process.host];
-            // A rival in a second cluster may also have begun later.
-            let is_split = history.may_be_split(hosts, &(source.at.min(old.opened.at)..source.at.max(old.opened.at)));
+            // Without a database, the source may also be a later activation in a second cluster.
+            let start = if history.setup.has_database() { source.at } else { source.at.min(old.opened.at) };
+            let end = if history.setup.has_database() { old.opened.at } else { source.at.max(old.opened.at) };
+            let is_split = history.may_be_split(hosts, &(start..end));
             ensure!(history.permits("Split brain", is_split), "{:?} follows {:?}", new.opened, old.opened);
             continue;
         }
@@ -110,8 +110,7 @@ fn timers_move_with_their_state(history: &History) -> Verdict {
                 continue;
             }
             let is_disturbed = !new.activation.contains(period.end) || history.has_failures(&period);
-            let outlasts_the_run = history.events.last().is_some_and(|last| last.at < period.end);
-            ensure!(is_disturbed || outlasts_the_run, "{timer:?} does not tick after {:?}", new.opened);
+            ensure!(is_disturbed, "{timer:?} does not tick after {:?}", new.opened);
         }
     }
     Ok(())
@@ -127,19 +126,12 @@ fn member_takes_no_grain_in_its_warm_up(history: &History) -> Verdict {
             let warm = history.moment_at(start.time.saturating_sub(warm_up));
             let is_needed = lacks_a_host_that_joined(history, warm, &period)
                 || history.has_silent_member(&period)
-                || history
-                    .events_of(activation.process)
-                    .any(|event| period.contains(&event.at) && is_told_to_host(event))
+                || !history.setup.has_database() && was_drained(history, activation.process, activation.began)
                 || history.has_late_network(activation.process.host, &period);
             ensure!(is_needed, "{activation:?} begins in a process that has started at {start:?}");
         }
     }
     Ok(())
-}
-
-/// A member that rejoins has no warm-up.
-const fn is_told_to_host(event: &Event) -> bool {
-    matches!(event, Event::Cluster(ClusterEvent::Ordered { operation: Operation::Host, .. }))
 }
 
 fn moves(history: &History) -> impl Iterator<Item = Succession<'_>> {

@@ -1,79 +1,87 @@
-//! Two clusters that merge have run the same grain.
+//! Clusters that merge have run the same grain.
+
+use core::cmp::Reverse;
 
 use super::bulk::Output;
 use super::*;
-use crate::placement::activations::internal::MergeSide::{Running, Stalled};
+use crate::placement::activations::internal::Precedence;
 
 const OTHER: MemberId = MemberId::new(2);
 
-/// This node has run alone. It owns its two grains, and [`OTHER`] runs the first one too.
-fn merge(own_side: MergeSide, other_side: MergeSide, members: &[u128]) -> (DirectoryNode, Output) {
-    let merged = rendezvous(2, members.iter().copied());
-    let mut grains = (0..).map(identity).filter(|grain| merged.owner(grain).is_some_and(|owner| owner.id == ME));
-    let shared = grains.next().unwrap();
-    let mut node = DirectoryNode::alone();
-    node.runs(1, &shared);
-    node.runs(2, &grains.next().unwrap());
-
-    node.output(InternalInput::RestartHandover(TopologyVersion::new(2), own_side));
-    node.topology(2, members.iter().copied());
-    for member in &members[2..] {
-        node.confirmed(*member, &[]);
-    }
-    if other_side == Stalled {
-        node.output(InternalInput::PeerStalled(OTHER, node.activations.topology()));
-    }
-    let output = node.hears_of(&shared);
-    (node, output)
+const fn precedence(has_run: bool, members: u32, oldest: u128) -> Precedence {
+    Precedence { has_run, members, oldest: Reverse(MemberId::new(oldest)) }
 }
 
 impl DirectoryNode {
-    fn hears_of(&mut self, grain: &ClusterIdentity) -> Output {
+    /// A node that has run alone, and owns its two grains in a merge with these members. Returns the first grain.
+    fn merging(has_stalled: bool, members: &[u128]) -> (Self, Arc<ClusterIdentity>) {
+        let merged = rendezvous(2, members.iter().copied());
+        let mut grains = (0..).map(identity).filter(|grain| merged.owner(grain).is_some_and(|owner| owner.id == ME));
+        let first = grains.next().unwrap();
+        let mut node = Self::alone();
+        node.runs(1, &first);
+        node.runs(2, &grains.next().unwrap());
+        node.output(InternalInput::RestartHandover { version: TopologyVersion::new(2), has_stalled });
+        node.topology(2, members.iter().copied());
+        (node, first)
+    }
+
+    /// A member confirms that it runs a grain.
+    fn hears_of(&mut self, grain: &ClusterIdentity, member: MemberId, precedence: Precedence) -> Output {
         let running = vec![(grain.stable_hash(), activation(9))];
         let confirmation =
             Confirmation { topology: self.activations.topology(), running, clock: self.activations.clock() };
-        self.output(Input::Confirmed(OTHER, confirmation))
+        self.output(InternalInput::ConfirmedAfterMerge(member, confirmation, precedence))
+    }
+}
+
+fn discard_request(member: MemberId) -> InternalEffect {
+    InternalEffect::RequestDiscard { member, activations: vec![activation(9)] }
+}
+
+fn own_discard() -> Effect {
+    Effect::Drain(activation(1), DeactivationReason::Discarded)
+}
+
+#[test]
+fn state_of_a_stalled_member_or_smaller_cluster_is_discarded() {
+    for (has_stalled, other, prevails) in [
+        (false, precedence(true, 1, 2), true),
+        (false, precedence(true, 1, 0), false),
+        (false, precedence(true, 2, 2), false),
+        (false, precedence(false, 2, 2), true),
+        (true, precedence(true, 1, 2), false),
+        (true, precedence(false, 1, 2), true),
+        (true, precedence(false, 2, 2), false),
+    ] {
+        let (mut node, grain) = DirectoryNode::merging(has_stalled, &[1, 2]);
+        let output = node.hears_of(&grain, OTHER, other);
+        let expected = if prevails { (vec![], vec![discard_request(OTHER)]) } else { (vec![own_discard()], vec![]) };
+        assert_eq!((output.effects, output.internal), expected, "{has_stalled}, {other:?}");
     }
 }
 
 #[test]
-fn state_of_a_stalled_member_or_a_minority_is_discarded() {
-    let oldest_half = [1, 2].as_slice();
-    let minority = [1, 2, 3].as_slice();
-    for (own_side, other_side, members, prevails) in [
-        (Running, Running, oldest_half, true),
-        (Running, Running, minority, false),
-        (Running, Stalled, minority, true),
-        (Stalled, Running, oldest_half, false),
-        (Stalled, Stalled, oldest_half, true),
-        (Stalled, Stalled, minority, false),
-    ] {
-        let (_, output) = merge(own_side, other_side, members);
-        let request = InternalEffect::RequestDiscard { member: OTHER, activations: vec![activation(9)] };
-        let discard = Effect::Drain(activation(1), DeactivationReason::Discarded);
-        let expected = if prevails { (vec![], vec![request]) } else { (vec![discard], vec![]) };
-        assert_eq!((output.effects, output.internal), expected, "{own_side:?}, {other_side:?}, {members:?}");
-    }
+fn one_state_of_three_clusters_remains() {
+    let (mut node, grain) = DirectoryNode::merging(false, &[1, 2, 3]);
+    node.hears_of(&grain, OTHER, precedence(true, 1, 2));
+    let output = node.hears_of(&grain, MemberId::new(3), precedence(true, 2, 3));
+    assert_eq!((output.effects, output.internal), (vec![own_discard()], vec![discard_request(OTHER)]));
 }
 
 #[test]
 fn later_confirmation_discards_nothing() {
-    let (mut node, _) = merge(Stalled, Running, &[1, 2]);
+    let (mut node, grain) = DirectoryNode::merging(true, &[1, 2]);
+    node.confirmed(2, &[]);
     node.topology(3, [1, 2]);
-    let (_, second) = node.activations.occupants().find(|(id, _)| *id == activation(2)).unwrap();
-    let second = Arc::clone(second);
-    assert_eq!(node.hears_of(&second), Output::default());
+    assert_eq!(node.hears_of(&grain, OTHER, precedence(true, 1, 2)), Output::default());
 }
 
 #[test]
 fn grain_that_drains_is_discarded_too() {
-    let mut node = DirectoryNode::alone();
-    let grain = owned_by(1, [1, 2]);
-    node.runs(1, &grain);
+    let (mut node, grain) = DirectoryNode::merging(true, &[1, 2]);
     node.does(Input::Deactivate(activation(1), DeactivationReason::Idle));
-    node.output(InternalInput::RestartHandover(TopologyVersion::new(2), Stalled));
-    node.topology(2, [1, 2]);
-    assert_eq!(node.hears_of(&grain).effects, [Effect::Drain(activation(1), DeactivationReason::Discarded)]);
+    assert_eq!(node.hears_of(&grain, OTHER, precedence(true, 1, 2)).effects, [own_discard()]);
 }
 
 #[test]
