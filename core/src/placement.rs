@@ -93,7 +93,8 @@ pub enum DeactivationReason {
     Unresponsive,
     /// A peer with a different version sent an unknown reason.
     Unspecified,
-    /// Another cluster may have used the storage backend, so its state may be outdated. `on_deactivate` does not run.
+    /// Its state may be outdated, because another cluster has run the grain or may have used the storage backend.
+    /// `on_deactivate` does not run.
     Discarded,
     /// Its member was above its memory budget, and the grain was among the least recently used.
     MemoryPressure,

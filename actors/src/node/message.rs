@@ -95,8 +95,8 @@ pub(crate) enum TopologyRequestError {
     #[error("{0}")]
     Unanswered(String),
     /// A member rejects this client's configuration.
-    #[error("{0}")]
-    Refused(String),
+    #[error("{address} refused: {reason}")]
+    Refused { address: Address, reason: String },
     /// The response cannot be applied. `stated` is the hash that it claims to have.
     #[error("{reason}")]
     Invalid { stated: TopologyHash, reason: TopologyApplyError },

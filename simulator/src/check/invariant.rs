@@ -9,7 +9,7 @@
 //! | M6 | a member that is dead or has left is never resurrected in a view that remembers its departure | at every view change |
 //! | M8 | members that departed long ago are forgotten | at quiescence |
 //! | P2 | a member that is declared dead has stopped serving, and a node that was cut off forms no second cluster; except after a stall, drift, loss, delay or faulty network card, or with islands | at every death and join, with `Downing::KeepMajority` |
-//! | P3 | a member that is declared dead starts no more turns, even after a stall; except after drift, loss, delay or one-way faults, a partition with `Downing::Off`, or with islands | at every death |
+//! | P3 | a member that is declared dead starts no more turns, even after a stall; except after drift, loss, delay or one-way faults, a partition with `Downing::Off`, with islands, or if it has drained and left the roster of the witness | at every death |
 //! | G1 | every value held for a member was written by that member | after every gossip step |
 //! | G2 | a value never reverts while its member is in the topology, and matches the last event | as G1 |
 //! | G3 | only members of the topology have values; at quiescence all processes hold the same values | as G1; at quiescence |

@@ -449,8 +449,7 @@ impl MemberListState {
 
         if let Some(parts) = node.parts() {
             parts.directory.restart_handover(node, topology.version(), self.membership.awaits_merge());
-            // Parcels that wait for a successor must not start on one that has served their grains meanwhile.
-            if node.config.storage.is_some() || node.departure.state().awaits_successor() {
+            if node.config.storage.is_some() {
                 parts.directory.discard(node, DiscardScope::All);
             }
         }

@@ -1,3 +1,4 @@
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,6 +42,8 @@ pub(crate) struct FollowerState {
     invalid: Option<TopologyHash>,
     joined: Option<oneshot::Sender<Result<Joined, NotJoined>>>,
     join_deadline: Instant,
+    /// The addresses that have rejected this node during its start, with the errors.
+    rejections: BTreeMap<Address, String>,
 }
 
 #[async_trait]
@@ -64,6 +67,7 @@ impl Actor for FollowerActor {
             invalid: None,
             joined: None,
             join_deadline: deadline_in(node.config.timing.membership.join_timeout),
+            rejections: BTreeMap::new(),
             node,
         })
     }
@@ -132,8 +136,12 @@ impl FollowerState {
         let followed = self.followed.and_then(|member| topology.member(member));
         match followed.or_else(|| random_choice(topology.members())) {
             Some(member) if !by_address => TopologySource::Member(member.clone()),
-            _ => TopologySource::AnyAddress { addresses: self.addresses.clone(), witness: self.witness.clone() },
+            _ => TopologySource::AnyAddress { addresses: self.candidates(), witness: self.witness.clone() },
         }
+    }
+
+    fn candidates(&self) -> Vec<Address> {
+        self.addresses.iter().filter(|address| !self.rejections.contains_key(*address)).cloned().collect()
     }
 
     fn answered(&mut self, myself: &ActorRef<MemberListMessage>, answer: TopologyAnswer) {
@@ -181,6 +189,9 @@ impl FollowerState {
             publish(&self.node, updated);
         }
         if let Some(joined) = self.joined.take() {
+            for reason in std::mem::take(&mut self.rejections).into_values() {
+                logging::warn!(%reason, "a seed has rejected this client; check the seeds");
+            }
             drop(joined.send(Ok(Joined::default())));
         }
         is_new
@@ -188,7 +199,11 @@ impl FollowerState {
 
     fn failed(&mut self, error: TopologyRequestError) {
         let reason = error.to_string();
-        let refused = matches!(error, TopologyRequestError::Refused(_));
+        if let TopologyRequestError::Refused { address, .. } = &error
+            && self.joined.is_some()
+        {
+            self.rejections.insert(address.clone(), reason.clone());
+        }
         self.followed = None;
         self.failures = self.failures.wrapping_add(1);
 
@@ -208,10 +223,11 @@ impl FollowerState {
             if is_silent && self.node.isolated().is_none() {
                 self.node.set_isolated(Some(reason));
             }
-        } else if (refused || Instant::now() >= self.join_deadline)
+        } else if (!self.rejections.is_empty() && self.candidates().is_empty() || Instant::now() >= self.join_deadline)
             && let Some(joined) = self.joined.take()
         {
-            drop(joined.send(Err(NotJoined::Client(reason))));
+            let rejection = self.rejections.values().next().cloned();
+            drop(joined.send(Err(NotJoined::Client(rejection.unwrap_or(reason)))));
         }
     }
 }
@@ -263,7 +279,7 @@ async fn choose_address(
 fn request_error(target: &Address, error: ContactError) -> TopologyRequestError {
     match error {
         ContactError::Refused(reason) | ContactError::Blocked(reason) => {
-            TopologyRequestError::Refused(format!("{target} refused: {reason}"))
+            TopologyRequestError::Refused { address: target.clone(), reason }
         }
         error => TopologyRequestError::Unanswered(error.to_string()),
     }

@@ -116,6 +116,11 @@ impl Site {
         self.config(host, seeds).network(Arc::new(network))
     }
 
+    fn client(&self, seeds: &str) -> ClusterConfig {
+        let config = ClusterConfig::builder("rooms").network(Arc::new(self.network.host("client")));
+        config.seeds(seeds.chars().map(|seed| format!("{seed}:7"))).build().unwrap()
+    }
+
     async fn start_all(&self, hosts: &str, seeds: &str) -> Vec<Member> {
         let members = join_all(hosts.chars().map(|host| start(self.config(host, seeds)))).await;
         until(|| members.iter().all(|member| size(member) == members.len())).await;
@@ -203,6 +208,34 @@ async fn several_late_members_replace_no_room() {
     assert_eq!(visit(&members[0]).await, [3; ROOMS]);
 }
 
+/// The late member is ready, so a deploy ends the only other one.
+#[tokio::test(start_paused = true)]
+async fn late_member_becomes_the_successor() {
+    let site = Site::default();
+    let old = start(site.config('a', "a")).await;
+    visit(&old).await;
+    sleep(WARM_UP).await;
+    let new = start(site.late('d', "da", 3 * SECOND).warm_up(WARM_UP)).await;
+    assert_eq!(size(&new), 1);
+
+    old.0.shutdown(Shutdown::graceful(2 * WARM_UP).wait_for_successor()).await.unwrap();
+    assert_eq!(visit(&new).await, [2; ROOMS]);
+}
+
+/// Only its outgoing connections are refused.
+#[tokio::test(start_paused = true)]
+async fn late_member_does_not_evict_one_that_finds_it() {
+    let site = Site::default();
+    let old = start(site.config('a', "ad")).await;
+    visit(&old).await;
+    let new = start(site.late('d', "da", WARM_UP)).await;
+
+    until(|| size(&old) == 2 && size(&new) == 2).await;
+    sleep(2 * WARM_UP).await;
+    assert_eq!([size(&old), size(&new)], [2, 2]);
+    assert_eq!(visit(&old).await, [2; ROOMS]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn late_member_with_a_warm_up_repeats_no_singleton() {
     for seeds in ["dabc", "adbc", "abcd"] {
@@ -285,6 +318,22 @@ async fn recycled_address_merges_no_clusters() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn restart_of_the_only_seed_merges_no_clusters() {
+    let site = Site::default();
+    let mut staging = site.start_all("abc", "abc").await;
+    let mut production = site.start_all("xy", "x").await;
+    staging.pop().unwrap().0.shutdown(Shutdown::graceful(WARM_UP)).await.unwrap();
+    production.push(start(site.config('c', "x")).await);
+    sleep(WARM_UP).await;
+
+    production.remove(0).0.shutdown(Shutdown::graceful(WARM_UP)).await.unwrap();
+    sleep(SECOND).await;
+    production.push(start(site.config('x', "x")).await);
+    sleep(WARM_UP).await;
+    assert_eq!(Vec::from_iter(staging.iter().chain(&production).map(size)), [2, 2, 3, 3, 3]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn rejoin_through_a_recycled_address_merges_no_clusters() {
     let site = Site::default();
     let config = |host| site.config(host, "ab").on_eviction(OnEviction::Rejoin);
@@ -334,6 +383,22 @@ async fn seed_of_another_cluster_blocks_no_start() {
         sleep(WARM_UP).await;
         assert_eq!(count_logged("check the seeds") - warnings, 1);
         cluster.shutdown(Shutdown::graceful(WARM_UP)).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn seed_of_another_cluster_blocks_no_client() {
+    let site = Site::default();
+    let _member = start(site.config('a', "")).await;
+    let _other = start(site.named("other", 'x', "")).await;
+    // A client picks a seed at random.
+    for _ in 0..20 {
+        let (_cluster, context) = ClusterActor::start_client(site.client("xa")).await.unwrap();
+        assert_eq!(context.topology().members().len(), 1);
+    }
+    for seeds in ["x", "xb"] {
+        let error = ClusterActor::start_client(site.client(seeds)).await.err().unwrap().to_string();
+        assert!(error.contains("x:7 refused"), "{error}");
     }
 }
 

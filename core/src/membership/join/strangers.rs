@@ -54,7 +54,8 @@ impl Joining {
         // This node's own address proves nothing, because the sender's list may be outdated.
         let own = &cx.table.me().member().address;
         let share_an_address = known().any(|address| address != own && origin.addresses.contains(address));
-        let is_restarted_seed = origin.is_seed && !self.has_running_seed(cx);
+        let may_be_seed = members(cx).next().is_none() || self.listed.iter().any(|seed| self.is_own(seed, cx));
+        let is_restarted_seed = origin.is_seed && may_be_seed && !self.has_running_seed(cx);
         let is_alone_without_seeds = known().next().is_none();
         have_met || share_an_address || is_restarted_seed || is_alone_without_seeds
     }

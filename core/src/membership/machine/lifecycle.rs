@@ -36,6 +36,9 @@ impl Membership {
         if answer == Err(ContactFailure::Itself) {
             self.joining.record_contact(address, self.cx.me());
         }
+        if self.cx.phase == Phase::Up && self.witnessed.is_none() {
+            self.joining.record_connection(address, matches!(answer, Err(ContactFailure::Absent(_))), &self.cx);
+        }
         if let Ok(JoinAnswer::Accepted { records }) = &answer {
             self.merge_table(address, records);
         }
@@ -136,7 +139,8 @@ impl Membership {
 
         let deferred = self.witness_refusal(joiner);
         let Self { cx, joining, partition, tombstones, .. } = self;
-        let answer = match (Admission { cx, joining, partition, tombstones }).refusal(joiner).or(deferred) {
+        let refusal = (Admission { cx, joining, partition, tombstones }).refusal(joiner).or(deferred);
+        let answer = match refusal.or_else(|| self.prepare_merge(joiner)) {
             Some(refusal) => refusal,
             None => {
                 self.check_address(joiner);

@@ -5,11 +5,30 @@ use gristmill_messages::MemberId;
 use super::Membership;
 use crate::member::MemberStatus;
 use crate::membership::config::Downing;
+use crate::membership::context::Task;
+use crate::membership::join::request_join;
 use crate::membership::partition::lease::pause_for_merge;
+use crate::membership::protocol::message::JoinAnswer;
 use crate::membership::table::Merged;
-use crate::membership::table::record::Stage;
+use crate::membership::table::record::{Record, Stage};
 
 impl Membership {
+    /// Asks a joiner that is a member of another cluster for its table. Returns the rejection of its request, if any.
+    pub(super) fn prepare_merge(&mut self, joiner: &Record) -> Option<JoinAnswer> {
+        if self.witnessed.is_some() || joiner.stage() < Stage::Up || self.cx.table.get(joiner.id()).is_some() {
+            return None;
+        }
+        let address = &joiner.member().address;
+        request_join(address.clone(), &mut self.cx);
+        if self.joining.is_refused_by(address) {
+            // This node would take the next refusal for a crash, and evict the joiner.
+            return Some(JoinAnswer::Undecided);
+        }
+        // The handover should begin with all its members, so that each learns which grains have run here.
+        self.cx.timers.schedule(Task::Topology, self.cx.now + self.cx.config.topology_window);
+        None
+    }
+
     /// Examines a change to the record of a member, before its suspicion is updated.
     pub(super) fn detect_merge(&mut self, id: MemberId, change: &Merged) {
         let is_merge = match change.from {

@@ -2,7 +2,8 @@
 //!
 //! Each member reports its [`Precedence`] with its confirmations. The holder with the highest one keeps its state, and
 //! the holders in other clusters lose theirs. A confirmation lists the grains for which its receiver outranks the
-//! sender, so the owner sees all holders. Other members see some, but never decide against the highest.
+//! sender, so one of any two holders sees the other. It decides at once, because another member may be slow to confirm.
+//! The owner sees all holders, and decides again before its first fetch. It may have joined during the merge.
 //!
 //! If the owner discards its own activation, the grain moves to it as if it had never run there. A member that has
 //! stalled starts no turn for a while after the merge, so its activations are discarded before they answer.
@@ -11,6 +12,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
+use core::time::Duration;
 
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyVersion};
 
@@ -25,11 +27,15 @@ use crate::topology::Topology;
 /// Version 0.1.5 reports none. During an upgrade, its members are the existing cluster.
 const OF_OLDER_VERSION: Precedence = Precedence { has_run: true, members: u32::MAX, oldest: Reverse(MemberId::new(0)) };
 
+/// How long a member still reports its precedence after its own handover, for the members that finish later.
+const REPORT_TIME: Duration = Duration::from_secs(10);
+
 #[derive(Debug, Default)]
 pub(super) struct Merges {
     pending: Option<Merge>,
-    /// That of this node in the last merge.
+    /// That of this node in a pending or recent merge.
     precedence: Option<Precedence>,
+    finished_at: Timestamp,
     /// The slots of other members that have lost a merge. They may have a parcel by the time they are discarded.
     outdated: BTreeSet<Holder>,
 }
@@ -39,8 +45,10 @@ pub(super) struct Merges {
 struct Merge {
     /// That of the first topology with both clusters.
     version: TopologyVersion,
-    /// Includes that of this node.
+    /// Includes that of this node, unless it has joined during the merge.
     precedences: BTreeMap<MemberId, Precedence>,
+    /// A member has reported its precedence since the last decision.
+    has_news: bool,
 }
 
 type Holder = (MemberId, ActivationId);
@@ -62,7 +70,7 @@ impl Merge {
 }
 
 impl Activations {
-    /// That of this node in its last merge. It is sent with each [confirmation](super::Effect::Confirm).
+    /// That of this node in a pending or recent merge. It is sent with each [confirmation](super::Effect::Confirm).
     #[doc(hidden)]
     #[must_use]
     pub const fn precedence(&self) -> Option<Precedence> {
@@ -80,15 +88,23 @@ impl Activations {
             members: u32::try_from(all_members(former).count()).unwrap_or(u32::MAX),
             oldest: Reverse(all_members(former).min().unwrap_or(self.me)),
         };
-        self.merges.pending = Some(Merge { version, precedences: BTreeMap::from([(self.me, precedence)]) });
+        let precedences = BTreeMap::from([(self.me, precedence)]);
+        self.merges.pending = Some(Merge { version, precedences, has_news: false });
         self.merges.precedence = Some(precedence);
     }
 
     /// A confirmation of another topology may have the precedence of an earlier merge.
     pub(super) fn note_precedence(&mut self, member: MemberId, confirmation: &Confirmation, precedence: Precedence) {
-        if let Some(merge) = self.merges.pending.as_mut().filter(|_| confirmation.topology == self.handover.topology())
-        {
-            merge.precedences.insert(member, precedence);
+        if confirmation.topology != self.handover.topology() {
+            return;
+        }
+        let is_joining = self.merges.precedence.is_none() && self.table.len() == 0 && !self.handover.serves();
+        if is_joining {
+            let version = self.rendezvous.topology().version();
+            self.merges.pending.get_or_insert(Merge { version, precedences: BTreeMap::new(), has_news: false });
+        }
+        if let Some(merge) = &mut self.merges.pending {
+            merge.has_news |= merge.precedences.insert(member, precedence).is_none();
         }
     }
 
@@ -114,12 +130,38 @@ impl Activations {
         self.discard_activations(now, older, out);
     }
 
-    /// Runs once all members have confirmed the merged topology, and before the first fetch.
+    /// Decides among the members that have reported their precedence, and among all once they have confirmed.
     pub(super) fn resolve_overlaps(&mut self, now: Timestamp, out: &mut ActivationsOut) {
-        let Some(merge) = self.merges.pending.take_if(|_| self.handover.serves()) else { return };
+        let Some(mut merge) = self.merges.pending.take() else {
+            self.merges.precedence.take_if(|_| now.since(self.merges.finished_at) >= REPORT_TIME);
+            return;
+        };
+        if self.handover.serves() {
+            self.discard_losers(now, &merge, |_| true, out);
+            self.merges.finished_at = now;
+            let held = self.handover.take_held();
+            self.release(held, out);
+            return;
+        }
+        if core::mem::take(&mut merge.has_news) {
+            self.discard_losers(now, &merge, |(member, _)| merge.precedences.contains_key(member), out);
+        }
+        self.merges.pending = Some(merge);
+    }
+
+    fn discard_losers(
+        &mut self,
+        now: Timestamp,
+        merge: &Merge,
+        is_considered: impl Fn(&Holder) -> bool,
+        out: &mut ActivationsOut,
+    ) {
         let mut losers = BTreeMap::<MemberId, Vec<_>>::new();
-        for (member, activation) in self.holders().into_values().flat_map(|holders| merge.losers(holders)) {
-            losers.entry(member).or_default().push(activation);
+        for mut holders in self.holders().into_values() {
+            holders.retain(&is_considered);
+            for (member, activation) in merge.losers(holders) {
+                losers.entry(member).or_default().push(activation);
+            }
         }
 
         if let Some(own) = losers.remove(&self.me) {
@@ -134,8 +176,6 @@ impl Activations {
         for (member, activations) in losers {
             out.effect(InternalEffect::RequestDiscard { member, activations });
         }
-        let held = self.handover.take_held();
-        self.release(held, out);
     }
 
     /// The slots of each identity that another member has listed, by its stable hash.

@@ -102,11 +102,33 @@ fn room_that_only_the_stalled_members_have_served_is_kept() {
 
 #[test]
 fn grain_that_does_not_move_is_reset_instead_of_going_back() {
+    for seed in seeds_or(6) {
+        run_once(World::builder().without_database(), seed, async |world| {
+            let restarted = seed as usize % 3;
+            replace_majority(world, restarted, async || visit_tents_on(world, 0).await).await;
+            assert_eq!(visit_tents_on(world, restarted).await, [1; GRAINS]);
+            let visits = visit_tents_on(world, (restarted + 1) % 3).await;
+            assert!(visits.iter().all(|visits| *visits <= 2), "seed {seed}: {visits:?}");
+        });
+    }
+}
+
+#[test]
+fn member_that_resumes_last_delays_no_decision() {
     for seed in seeds_or(3) {
         run_once(World::builder().without_database(), seed, async |world| {
-            replace_majority(world, 2, async || visit_tents_on(world, 0).await).await;
-            assert_eq!(visit_tents_on(world, 2).await, [1; GRAINS]);
-            let visits = visit_tents_on(world, 0).await;
+            let [rooms, _] = kinds();
+            world.start(4, [rooms]).await;
+            for _ in 0..5 {
+                visit_on(world, 0, ALL).await;
+            }
+            world.inject(Fault::new(Action::Crash, 2, SECOND));
+            for (member, seconds) in [(0, 30), (1, 30), (3, 33)] {
+                world.inject(Fault::new(Action::Stall, member, seconds * SECOND));
+            }
+            sleep(29 * SECOND).await;
+            assert_eq!(visit_on(world, 2, ALL).await, [1; GRAINS]);
+            let visits = visit_on(world, 0, ALL).await;
             assert!(visits.iter().all(|visits| *visits <= 2), "seed {seed}: {visits:?}");
         });
     }

@@ -102,18 +102,10 @@ impl History {
         })
     }
 
-    /// Whether no other member was running at this join. One that has lost its majority does not count.
+    /// Whether no other member was running at this join.
     pub(crate) fn forms_a_cluster(&self, join: &Observed<Event>) -> bool {
         let is_other = |process: &ProcessId| process.host != Host::Client && Some(*process) != join.process;
-        let is_fenced = |process: ProcessId, member| {
-            let mut earlier = self.events_of(process).filter(|event| event.at < join.at);
-            let fence = earlier
-                .find(|it| matches!(it.value, Event::Cluster(ClusterEvent::Fenced { member: id, .. }) if id == member));
-            fence.is_some_and(|fence| self.may_be_evicted(process.host, &(fence.at..fence.at)))
-        };
-        let moment = join.at..join.at;
-        let mut others = self.processes_during(&moment).filter(is_other);
-        others.all(|it| self.member_of(it, join.at).is_none_or(|member| is_fenced(it, member)))
+        self.processes_during(&(join.at..join.at)).filter(is_other).all(|it| self.member_of(it, join.at).is_none())
     }
 
     /// Faults of the database that overlap are one outage.

@@ -70,6 +70,23 @@ fn one_state_of_three_clusters_remains() {
 }
 
 #[test]
+fn older_state_is_discarded_before_all_members_confirm() {
+    let (mut node, grain) = DirectoryNode::merging(true, &[1, 2, 3]);
+    assert_eq!(node.hears_of(&grain, OTHER, precedence(true, 1, 2)).effects, [own_discard()]);
+}
+
+#[test]
+fn member_that_joins_during_a_merge_decides_as_the_owner() {
+    let merged = rendezvous(2, [1, 2, 3]);
+    let grain = (0..).map(identity).find(|grain| merged.owner(grain).is_some_and(|owner| owner.id == ME)).unwrap();
+    let mut node = DirectoryNode::new();
+    node.topology(2, [1, 2, 3]);
+    node.hears_of(&grain, OTHER, precedence(false, 2, 2));
+    let output = node.hears_of(&grain, MemberId::new(3), precedence(true, 1, 3));
+    assert_eq!(output.internal, [discard_request(OTHER)]);
+}
+
+#[test]
 fn later_confirmation_discards_nothing() {
     let (mut node, grain) = DirectoryNode::merging(true, &[1, 2]);
     node.confirmed(2, &[]);
