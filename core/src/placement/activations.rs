@@ -406,6 +406,7 @@ impl Activations {
                 self.release(held, out);
             }
             Input::EndedElsewhere(member, hash, activation, clock) => {
+                self.merges.note_end();
                 self.handover.clock.follow(clock);
                 let held = self.handover.ended(member, hash, activation);
                 self.release(held, out);
@@ -416,7 +417,10 @@ impl Activations {
                     self.remove(now, activation, Err(failure), out);
                 }
             }
-            Input::Ended(activation, reason) => self.remove(now, activation, Ok(reason), out),
+            Input::Ended(activation, reason) => {
+                self.merges.note_end();
+                self.remove(now, activation, Ok(reason), out);
+            }
             Input::Deactivate(activation, reason) => self.drain(now, activation, reason, out),
             Input::ShutDown(grace) => self.shut_down(now, grace, out),
             Input::Halt => self.halt(Cause::ImmediateShutdown, out),

@@ -228,7 +228,9 @@ async fn late_member_does_not_evict_one_that_finds_it() {
     let site = Site::default();
     let old = start(site.config('a', "ad")).await;
     visit(&old).await;
+    site.network.partition("a", "d");
     let new = start(site.late('d', "da", WARM_UP)).await;
+    site.network.heal();
 
     until(|| size(&old) == 2 && size(&new) == 2).await;
     sleep(2 * WARM_UP).await;

@@ -36,6 +36,8 @@ pub(super) struct Merges {
     /// That of this node in a pending or recent merge.
     precedence: Option<Precedence>,
     finished_at: Timestamp,
+    /// An activation has ended in this node's cluster, so its slots do not show every grain that it has run.
+    has_seen_an_end: bool,
     /// The slots of other members that have lost a merge. They may have a parcel by the time they are discarded.
     outdated: BTreeSet<Holder>,
 }
@@ -54,6 +56,11 @@ struct Merge {
 type Holder = (MemberId, ActivationId);
 
 impl Merges {
+    /// The ends that a merge itself causes do not count.
+    pub(super) const fn note_end(&mut self) {
+        self.has_seen_an_end |= self.pending.is_none();
+    }
+
     pub(super) fn is_outdated(&self, holder: MemberId, activation: ActivationId) -> bool {
         self.outdated.contains(&(holder, activation))
     }
@@ -66,6 +73,13 @@ impl Merge {
         let highest = holders.iter().map(precedence).max();
         holders.retain(|holder| highest.is_some_and(|highest| highest.oldest != precedence(holder).oldest));
         holders
+    }
+
+    /// Whether all members of a holder's cluster are leaving, so that its parcels have waited for a successor.
+    fn awaits_successor(&self, holder: MemberId, topology: &Topology) -> bool {
+        let cluster_of = |member| self.precedences.get(&member).map(|precedence| precedence.oldest);
+        let Some(cluster) = cluster_of(holder) else { return false };
+        topology.members().iter().all(|member| cluster_of(member.id).is_some_and(|other| other != cluster))
     }
 }
 
@@ -156,10 +170,16 @@ impl Activations {
         is_considered: impl Fn(&Holder) -> bool,
         out: &mut ActivationsOut,
     ) {
+        // A grain whose parcel has waited may have run and ended here in that time.
+        let topology = self.rendezvous.topology();
+        let may_have_ended =
+            |member| member != self.me && self.merges.has_seen_an_end && merge.awaits_successor(member, topology);
         let mut losers = BTreeMap::<MemberId, Vec<_>>::new();
         for mut holders in self.holders().into_values() {
             holders.retain(&is_considered);
-            for (member, activation) in merge.losers(holders) {
+            let mut lost: Vec<_> = holders.extract_if(.., |(member, _)| may_have_ended(*member)).collect();
+            lost.extend(merge.losers(holders));
+            for (member, activation) in lost {
                 losers.entry(member).or_default().push(activation);
             }
         }
