@@ -148,8 +148,8 @@ impl Membership {
         self.cx.keeps_memory = true;
     }
 
-    /// Declares that only a merge can show that another cluster has run this node's grains. After a stall, the node then
-    /// [waits](Self::awaits_merge) for one.
+    /// Declares that only a merge can show that another cluster has run this node's grains. After a stall, the node
+    /// then [waits](Self::awaits_merge) for one.
     #[doc(hidden)]
     pub const fn run_without_storage(&mut self) {
         self.cx.lacks_storage = true;

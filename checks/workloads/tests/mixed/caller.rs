@@ -96,7 +96,7 @@ impl Caller {
         Self { context, recorder, setup, random, operation, tag, ids: 0, forks: 0 }
     }
 
-    /// A caller for a part of the operation, with its own ids. That part sends its messages in no order with the others.
+    /// A caller for a part of the operation, with its own ids. Its messages are not ordered with the others.
     pub(crate) fn fork(&mut self) -> Self {
         self.forks += 1;
         let operation = self.operation + self.forks * FORK_OFFSET;

@@ -1,5 +1,5 @@
-//! The sections "Joining and leaving" and "Merges" of `docs/semantics/membership.md`. The simulation also deploys members
-//! with a late network, and beside a second cluster.
+//! The sections "Joining and leaving" and "Merges" of `docs/semantics/membership.md`. The simulation also deploys
+//! members with a late network, and beside a second cluster.
 
 use std::time::Duration;
 

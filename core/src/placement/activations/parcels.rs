@@ -21,8 +21,8 @@ pub(super) struct Parcels {
     outgoing: BTreeMap<MemberId, Outgoing>,
     /// The draining and parked slots that a caller waits for.
     awaited: BTreeSet<ActivationId>,
-    /// When to repeat the starts that have failed, or to look for an owner again. An entry may outlive its parcel. A new
-    /// topology keeps the entries, or frequent changes would postpone a start indefinitely.
+    /// When to repeat the starts that have failed, or to look for an owner again. An entry may outlive its parcel. A
+    /// new topology keeps the entries, or frequent changes would postpone a start indefinitely.
     retries: BTreeSet<(Timestamp, ActivationId)>,
 }
 
