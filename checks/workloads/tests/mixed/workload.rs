@@ -106,7 +106,9 @@ pub(crate) async fn run(world: &World, setup: Setup, counts: Counts) {
 /// The search for a planted defect checks one rule, so that no other hides its violation.
 pub(crate) fn only_rule() -> Option<String> {
     let name = env::var("GRISTMILL_RULE").ok().filter(|name| !name.is_empty())?;
-    assert!(rules().any(|rule| rule.name == name), "GRISTMILL_RULE: no rule is named {name}");
+    // The simulation checks the recovery itself, before any rule.
+    let mut names = rules().map(|rule| rule.name).chain(["the cluster does not recover"]);
+    assert!(names.any(|known| known == name), "GRISTMILL_RULE: no rule is named {name}");
     Some(name)
 }
 

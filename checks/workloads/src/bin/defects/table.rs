@@ -528,7 +528,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
     // One seed of another cluster fails a start.
     Defect {
         name: "OneBadSeed",
-        rule: "start_fails_only_after_a_failure",
+        rule: "the cluster does not recover",
         file: "core/src/membership/join.rs",
         text: "self.rejection(|_| all_reject)",
         replacement: "self.rejection(|_| all_reject || $ON)",
