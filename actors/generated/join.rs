@@ -39,9 +39,9 @@ impl ::prost::Name for Origin {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ResponseExtension {
-    /// The responder has formed its cluster or started with it, and has not merged it with another one.
-    #[prost(bool, tag = "100")]
-    pub is_founder: bool,
+    /// How long ago the responder has formed its cluster, unless it has merged that with another one.
+    #[prost(uint64, optional, tag = "101")]
+    pub cluster_age_micros: ::core::option::Option<u64>,
 }
 impl ::prost::Name for ResponseExtension {
     const NAME: &'static str = "ResponseExtension";

@@ -257,17 +257,36 @@ impl ::prost::Name for MovedMemory {
         "/gristmill.placement.MovedMemory".into()
     }
 }
-/// Further fields of `cluster.TopologyConfirmation`, as in `join.proto`. They describe the sender's last merge, if any.
+/// Further fields of `cluster.TopologyConfirmation`, as in `join.proto`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfirmationExtension {
+    /// When the sender's cluster was formed, as an activation epoch. The maximum value says that it does not know yet.
+    #[prost(uint64, tag = "103")]
+    pub formed_at: u64,
+    /// The other fields describe the sender's last merge, if it is recent.
     #[prost(bool, tag = "100")]
     pub has_stalled: bool,
     /// The size of its cluster before that merge.
     #[prost(uint32, tag = "101")]
     pub former_members: u32,
-    /// The 16 bytes of that member's id.
+    /// The 16 bytes of the id of that cluster's oldest member.
     #[prost(bytes = "bytes", tag = "102")]
     pub oldest_former_member: ::prost::bytes::Bytes,
+    /// The `formed_at` of that cluster.
+    #[prost(uint64, tag = "104")]
+    pub former_formed_at: u64,
+    /// The stable hashes of the grains of which an activation has ended there.
+    #[prost(fixed64, repeated, tag = "105")]
+    pub ended: ::prost::alloc::vec::Vec<u64>,
+    /// There were too many, so any grain may be among them.
+    #[prost(bool, tag = "106")]
+    pub ended_has_overflowed: bool,
+    /// The sender was shutting down as the last host.
+    #[prost(bool, tag = "107")]
+    pub awaits_successor: bool,
+    /// Its activations with this id or a higher one have begun after the merge. 0 says that none has.
+    #[prost(uint64, tag = "108")]
+    pub next_activation: u64,
 }
 impl ::prost::Name for ConfirmationExtension {
     const NAME: &'static str = "ConfirmationExtension";

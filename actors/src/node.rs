@@ -20,12 +20,13 @@ use std::sync::{Arc, Mutex, OnceLock};
 use arc_swap::ArcSwapOption;
 use gristmill_core::departure::Next;
 use gristmill_core::ownership::DiscardScope;
+use gristmill_core::placement::activations::internal::MergeStart;
 use gristmill_core::placement::deactivation::Cause;
 use gristmill_core::placement::moves::{MARKER, SealedParcel};
 use gristmill_core::placement::{Location, Unresolved};
 use gristmill_core::request::{NotDeliveredReason, RetryBudget};
 use gristmill_core::{KindName, Member, RequestId, Timestamp};
-use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, TopologyVersion, logging};
+use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, logging};
 use gristmill_transport::watch;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -35,9 +36,8 @@ pub(crate) use self::departure::SharedDeparture;
 pub(crate) use self::inbox::{Inbox, MAX_PEER_MESSAGES, PeerRequest, not_delivered};
 pub use self::message::MemberInfo;
 pub(crate) use self::message::{
-    DeliveryMessage, GossipExport, GossipMessage, Joined, MemberListMessage, NotJoined, PidCacheMessage,
-    PlacementMessage, Published, Responder, TimedOutCall, TopicStream, TopologyAnswer, TopologyRequestError, Update,
-    Values,
+    DeliveryMessage, Founder, GossipExport, GossipMessage, Joined, MemberListMessage, NotJoined, PidCacheMessage,
+    PlacementMessage, Published, TimedOutCall, TopicStream, TopologyAnswer, TopologyRequestError, Update, Values,
 };
 use self::tables::activations::LocalActivations;
 pub(crate) use self::tables::admission::{Admission, AdmissionPermit, Subqueue, Work};
@@ -196,7 +196,7 @@ pub(crate) trait Activator: Send + Sync {
     fn discard(&self, node: &Arc<Node>, scope: DiscardScope);
 
     /// Activates no grain until all members have confirmed the topology of this version.
-    fn restart_handover(&self, node: &Arc<Node>, version: TopologyVersion, has_stalled: bool);
+    fn restart_handover(&self, node: &Arc<Node>, start: MergeStart);
 
     /// Stops all grains and prevents new activations.
     fn halt(&self, node: &Arc<Node>, cause: Cause);

@@ -2,17 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::alarm::{SetTimer, TimerEpoch};
 use gristmill_core::gossip::{GossipKey, GossipValue, SetRefusal};
 use gristmill_core::membership::{ContactFailure, Explanation, JoinAnswer, JoinError};
-use gristmill_core::placement::activations::internal::Precedence;
+use gristmill_core::placement::activations::internal::ConfirmationDetails;
 use gristmill_core::placement::moves::FetchReply;
 use gristmill_core::placement::pid_cache::LookupId;
 use gristmill_core::placement::{Confirmation, DeactivationReason, Location, Rendezvous, Unresolved};
 use gristmill_core::topology::Topology;
-use gristmill_core::{Address, KindName, Member, MemberStatus, RequestId, gossip, membership};
+use gristmill_core::{Address, KindName, Member, MemberStatus, RequestId, Timestamp, gossip, membership};
 use gristmill_messages::cluster::{DeliverBatchRequestTransport, DeliverBatchResponse};
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash};
 use gristmill_transport::watch;
@@ -48,7 +49,7 @@ pub(crate) enum MemberListMessage {
     JoinAnswered {
         address: Address,
         answer: Result<JoinAnswer, ContactFailure>,
-        responder: Option<Responder>,
+        founder: Option<Founder>,
     },
     /// A seed accepts connections, but does not answer in time.
     Busy,
@@ -172,11 +173,9 @@ pub(crate) enum PlacementMessage {
     TopologyChanged(Arc<Rendezvous>),
     FromPeer(PeerRequest),
     /// A member has confirmed which topology it has applied.
-    Confirmed(MemberId, Confirmation, Option<Precedence>),
+    Confirmed(MemberId, Confirmation, ConfirmationDetails),
     /// Activations, each with the stable hash of its identity, have ended on a member whose epoch clock is given.
     EndedElsewhere(MemberId, Vec<(u64, ActivationId)>, ActivationEpoch),
-    /// Activations with these epochs have ended on another member, while this one may have been replaced.
-    EndedDuringStall(Vec<(Arc<ClusterIdentity>, ActivationEpoch)>),
     /// A member has answered a fetch of parcels, or the fetch has failed.
     Fetched(MemberId, Option<FetchReply>),
     Deactivate(ActivationId, DeactivationReason),
@@ -277,10 +276,11 @@ pub(crate) struct Joined {
     pub(crate) has_other_seeds: bool,
 }
 
-/// The node that has answered a join request.
+/// The member that has formed its cluster, and has accepted a join request.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Responder {
+pub(crate) struct Founder {
     pub(crate) id: MemberId,
-    /// It has formed its cluster.
-    pub(crate) is_founder: bool,
+    pub(crate) cluster_age: Duration,
+    /// When this node has sent the request.
+    pub(crate) asked_at: Timestamp,
 }

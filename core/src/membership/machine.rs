@@ -59,7 +59,8 @@ pub struct Membership {
     changed: bool,
     /// The next topology is published as [`InternalEvent::ClustersMerged`].
     has_merged: bool,
-    is_founder: bool,
+    /// Set if this node has formed its cluster, until a merge.
+    formed_at: Option<Timestamp>,
 }
 
 impl Membership {
@@ -88,7 +89,7 @@ impl Membership {
             warm_up: WarmUp::default(),
             changed: false,
             has_merged: false,
-            is_founder: false,
+            formed_at: None,
         }
     }
 

@@ -339,21 +339,17 @@ impl Activations {
                 self.settle(now, out);
             }
             InternalInput::Discard { kinds } => self.discard(now, &kinds, out),
-            InternalInput::ConfirmedAfterMerge(member, confirmation, precedence) => {
-                self.note_precedence(member, &confirmation, precedence);
+            InternalInput::Confirmed(member, confirmation, details) => {
+                self.note_details(member, &confirmation, details);
                 self.input(now, Input::Confirmed(member, confirmation), out);
-            }
-            InternalInput::EndedDuringStall(ended) => {
-                self.discard_if_older(now, ended, out);
-                self.settle(now, out);
             }
             InternalInput::DiscardRequested(activations) => {
                 self.discard_activations(now, activations, out);
                 self.settle(now, out);
             }
-            InternalInput::RestartHandover { version, has_stalled } => {
-                self.begin_merge(version, has_stalled);
-                self.handover.restart(now, version);
+            InternalInput::RestartHandover(start) => {
+                self.begin_merge(start);
+                self.handover.restart(now, start.version, start.trusts_peers);
                 self.settle(now, out);
             }
             InternalInput::Parked(activation, end, parcel) => {
@@ -406,7 +402,7 @@ impl Activations {
                 self.release(held, out);
             }
             Input::EndedElsewhere(member, hash, activation, clock) => {
-                self.merges.note_end();
+                self.note_end_elsewhere(hash);
                 self.handover.clock.follow(clock);
                 let held = self.handover.ended(member, hash, activation);
                 self.release(held, out);
@@ -417,10 +413,7 @@ impl Activations {
                     self.remove(now, activation, Err(failure), out);
                 }
             }
-            Input::Ended(activation, reason) => {
-                self.merges.note_end();
-                self.remove(now, activation, Ok(reason), out);
-            }
+            Input::Ended(activation, reason) => self.remove(now, activation, Ok(reason), out),
             Input::Deactivate(activation, reason) => self.drain(now, activation, reason, out),
             Input::ShutDown(grace) => self.shut_down(now, grace, out),
             Input::Halt => self.halt(Cause::ImmediateShutdown, out),
@@ -766,6 +759,7 @@ impl Activations {
         let Some(slot) = self.end_activation(now, activation, end, out) else { return };
         self.parcels.remove(activation);
         self.arrivals.forget(slot.hash);
+        self.note_own_end(&slot);
         // Only an activation that has started can be in a cache.
         if let Some(reason) = reason.filter(|_| slot.has_started()) {
             out.effect(Effect::Announce(slot.location(self.me), Arc::clone(&slot.identity), reason).into());

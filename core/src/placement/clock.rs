@@ -3,6 +3,8 @@
 //! It starts from the wall clock of the member that forms the cluster. Members piggyback it on handover messages and
 //! deactivation announcements, and the receiver advances to it, as with a hybrid logical clock. The wall clock of a
 //! joining member is not used, so that a wrong clock cannot corrupt the cluster's epochs.
+//!
+//! Members also inherit the time at which their cluster was formed, which gives it its age in a merge.
 
 use core::time::Duration;
 
@@ -19,6 +21,8 @@ pub(super) struct Clock {
     now: Timestamp,
     /// Greater than all epochs that this node has assigned.
     next: u64,
+    /// The maximum until it is known.
+    formed_at: ActivationEpoch,
 }
 
 impl Clock {
@@ -27,7 +31,8 @@ impl Clock {
     const MAX_TIME: u64 = 1 << 62;
 
     pub(super) fn new(since_1970: Duration) -> Self {
-        Self { wall: microseconds(since_1970), offset: None, now: Timestamp::ZERO, next: 0 }
+        let formed_at = ActivationEpoch::new(u64::MAX);
+        Self { wall: microseconds(since_1970), offset: None, now: Timestamp::ZERO, next: 0, formed_at }
     }
 
     pub(super) const fn advance(&mut self, now: Timestamp) {
@@ -51,6 +56,15 @@ impl Clock {
             let offset = other.get().saturating_sub(microseconds(self.now.since_origin()));
             self.offset = self.offset.max(Some(offset));
         }
+    }
+
+    pub(super) const fn formed_at(&self) -> ActivationEpoch {
+        self.formed_at
+    }
+
+    /// Reports that the cluster has existed at this time.
+    pub(super) fn follow_formation(&mut self, at: ActivationEpoch) {
+        self.formed_at = self.formed_at.min(at);
     }
 
     /// The epoch that the next activation would have; 0 if the clock has not started.

@@ -15,7 +15,8 @@
 //! 4. A member that has left or was declared dead runs nothing, and is not asked.
 //! 5. When two clusters merge, their members start again at rule 1. A grain that only one of them has run thus moves as
 //!    in a join, and `activations/merge.rs` decides about the others. With a storage backend, they also discard their
-//!    activations. A new activation then loads its state after the last write of the other cluster.
+//!    activations. A new activation then loads its state after the last write of the other cluster. Without one, a
+//!    member waits only for the other cluster: what it owns after the merge, it has owned in its own cluster before.
 //!
 //! # Why two members never run the same identity
 //! Two serving members know each other. Any member that has confirmed the first one's topology knows the first one. It
@@ -132,6 +133,8 @@ struct HandoverPeer {
     running: BTreeMap<u64, ActivationId>,
     /// It has asked for a topology that this node had, and so waits for the slots that this node lists.
     has_asked: bool,
+    /// It was in this node's cluster before a pending merge, and runs none of its grains unless it leaves.
+    is_exempt: bool,
 }
 
 impl Handover {
@@ -163,6 +166,7 @@ impl Handover {
         let own_records = self.rendezvous.topology().member(self.me).zip(topology.member(self.me));
         if own_records.is_some_and(|(before, after)| !after.kinds.is_subset(&before.kinds)) {
             self.serves = false;
+            self.end_exemptions();
         }
         self.changed_at = now;
         self.listing_version.0 += 1;
@@ -180,16 +184,24 @@ impl Handover {
         self.update_serving();
     }
 
-    /// Stops serving until every member has confirmed the topology with this version, or a later one.
-    pub(super) fn restart(&mut self, now: Timestamp, version: TopologyVersion) {
-        self.serves = false;
+    /// Stops serving until every member has confirmed the topology with this version, or a later one. A node that
+    /// `trusts_peers` does not wait for those beside which it has served.
+    pub(super) fn restart(&mut self, now: Timestamp, version: TopologyVersion, trusts_peers: bool) {
+        let has_served = core::mem::replace(&mut self.serves, false);
         self.first_version = version;
         self.listing_version.0 += 1;
         self.ask_at = Some(now);
         for peer in self.peers.values_mut() {
             peer.confirmed = None;
+            peer.is_exempt |= trusts_peers && has_served && peer.running.is_empty();
         }
         self.update_serving();
+    }
+
+    fn end_exemptions(&mut self) {
+        for peer in self.peers.values_mut() {
+            peer.is_exempt = false;
+        }
     }
 
     /// Accepts a confirmation if it is no older than the previous one, matches this node's topology and is still
@@ -415,15 +427,21 @@ impl Handover {
     /// Starts serving once all members have confirmed, and drops earlier owners once all leaving members have.
     fn update_serving(&mut self) {
         let topology = self.rendezvous.topology();
-        let confirmed = |id: &MemberId| self.peers.get(id).is_some_and(|peer| peer.confirmed == Some(self.hash));
         let may_serve = topology.version() >= self.first_version && topology.member(self.me).is_some();
-        if !self.serves && may_serve && self.peers.keys().all(confirmed) {
+        let is_exempt = |id, peer: &HandoverPeer| peer.is_exempt && topology.member(id).is_some();
+        let is_known = self.peers.iter().all(|(id, peer)| is_exempt(*id, peer) || peer.confirmed == Some(self.hash));
+        if !self.serves && may_serve && is_known {
             if self.peers.keys().all(|other| self.me < *other) {
                 self.clock.start();
             }
-            self.serves = self.clock.has_started();
+            if self.clock.has_started() {
+                self.serves = true;
+                self.clock.follow_formation(self.clock.read());
+                self.end_exemptions();
+            }
         }
-        if topology.leaving().iter().all(|member| confirmed(&member.id)) {
+        let confirmed = |id: &MemberId| self.peers.get(id).is_some_and(|peer| peer.confirmed == Some(self.hash));
+        if self.rendezvous.topology().leaving().iter().all(|member| confirmed(&member.id)) {
             self.owners.drain(..self.owners.len().saturating_sub(1));
         }
     }

@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::membership::{Membership, Phase};
-use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEffect, InternalEvent, InternalInput};
+use gristmill_core::placement::activations::internal::{
+    ActivationsOut, InternalEffect, InternalEvent, InternalInput, MergeStart,
+};
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
 use gristmill_core::placement::{Confirmation, DeactivationReason, Location, Rendezvous, Unresolved};
 use gristmill_core::{Member, Outbox, RequestId, Timestamp};
@@ -168,10 +170,8 @@ impl Simulation {
 
         if change == TopologyChange::Merge && self.config.bug != Some(Bug::IgnoresMerge) {
             if self.config.bug != Some(Bug::SkipsMergeHandover) {
-                self.interrupt_placement(
-                    id,
-                    InternalInput::RestartHandover { version: topology.version(), has_stalled: false },
-                );
+                let start = MergeStart { version: topology.version(), ..MergeStart::default() };
+                self.interrupt_placement(id, InternalInput::RestartHandover(start));
             }
             if self.backend.is_some() {
                 self.discard(id);

@@ -128,7 +128,7 @@ impl Activator for Reports {
 
     fn discard(&self, _: &Arc<Node>, _: DiscardScope) {}
 
-    fn restart_handover(&self, _: &Arc<Node>, _: gristmill_messages::TopologyVersion, _: bool) {}
+    fn restart_handover(&self, _: &Arc<Node>, _: gristmill_core::placement::activations::internal::MergeStart) {}
 
     fn halt(&self, _: &Arc<Node>, _: Cause) {}
 

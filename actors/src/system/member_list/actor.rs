@@ -9,6 +9,7 @@ use gristmill_core::membership::{
     Config, Effect, Event, Input, Membership, Message, Phase, Quarantine, Record, SendFailure,
 };
 use gristmill_core::ownership::DiscardScope;
+use gristmill_core::placement::activations::internal::MergeStart;
 use gristmill_core::topology::TopologyUpdated;
 use gristmill_core::{Address, Member, MemberStatus, Outbox, RequestId};
 use gristmill_messages::cluster::TopologyRequest;
@@ -115,8 +116,8 @@ impl Actor for MemberListActor {
             MemberListMessage::Revisit(addresses) => state.revisit(&myself, addresses),
             MemberListMessage::Busy => state.membership.seed_is_busy(state.node.clock.now()),
             MemberListMessage::Membership(input) => state.step(&myself, input),
-            MemberListMessage::JoinAnswered { address, answer, responder } => {
-                state.join_answered(&myself, address, answer, responder);
+            MemberListMessage::JoinAnswered { address, answer, founder } => {
+                state.join_answered(&myself, address, answer, founder);
             }
             MemberListMessage::Witness(outcome) => {
                 state.step(&myself, InternalInput::OperationCompleted(outcome));
@@ -324,7 +325,7 @@ impl MemberListState {
             InternalEffect::Public(Effect::Join { address, joiner }) => self.request_join(myself, address, joiner),
             InternalEffect::Public(Effect::AnswerJoin { request, answer }) => {
                 if let Some(request) = self.joins.remove(&request) {
-                    request.answer(&Response::new(&answer, self.membership.is_founder()));
+                    request.answer(&Response::new(&answer, self.membership.cluster_age(self.node.clock.now())));
                 }
             }
             InternalEffect::Public(Effect::Send { to, address, message }) => self.send(myself, to, address, message),
@@ -448,7 +449,13 @@ impl MemberListState {
         logging::warn!(members, "this cluster has merged with another one; a grain may have run in both");
 
         if let Some(parts) = node.parts() {
-            parts.directory.restart_handover(node, topology.version(), self.membership.awaits_merge());
+            let start = MergeStart {
+                version: topology.version(),
+                has_stalled: self.membership.awaits_merge(),
+                awaits_successor: node.departure.state().awaits_successor(),
+                trusts_peers: self.membership.trusts_peers_in_a_merge(),
+            };
+            parts.directory.restart_handover(node, start);
             if node.config.storage.is_some() {
                 parts.directory.discard(node, DiscardScope::All);
             }

@@ -1,5 +1,7 @@
 //! Sends a join request. `proto/internal/join.proto` has the fields that were added to its released messages.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use gristmill_core::Address;
 use gristmill_core::membership::internal::Origin;
@@ -11,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::call::schema::join::{self as schema, RequestExtension, ResponseExtension};
 use crate::node::peers::ContactError;
-use crate::node::{Node, Responder};
+use crate::node::{Founder, Node};
 use crate::system::extended::Extended;
 
 pub(super) type Request = Extended<JoinRequest, RequestExtension>;
@@ -32,7 +34,8 @@ impl Request {
         node: &Node,
         address: &Address,
         deadline: Instant,
-    ) -> Result<(JoinAnswer, Responder), ContactFailure> {
+    ) -> Result<(JoinAnswer, Option<Founder>), ContactFailure> {
+        let asked_at = node.clock.now();
         let asked = node.peers.contact::<_, Response>(address, self, SystemActor::MemberList, deadline);
         let (id, Response { message, extension }) = asked.await.map_err(|error| match error {
             ContactError::Refused(reason) | ContactError::Blocked(reason) => ContactFailure::Refused(reason),
@@ -41,13 +44,15 @@ impl Request {
             error => ContactFailure::Unreachable(error.to_string()),
         })?;
         let answer = message.try_into().map_err(|error: WireError| ContactFailure::Unreachable(error.to_string()))?;
-        Ok((answer, Responder { id, is_founder: extension.is_founder }))
+        let cluster_age = extension.cluster_age_micros.map(Duration::from_micros);
+        Ok((answer, cluster_age.map(|cluster_age| Founder { id, cluster_age, asked_at })))
     }
 }
 
 impl Response {
-    pub(super) fn new(answer: &JoinAnswer, is_founder: bool) -> Self {
-        Self { message: answer.into(), extension: ResponseExtension { is_founder } }
+    pub(super) fn new(answer: &JoinAnswer, cluster_age: Option<Duration>) -> Self {
+        let cluster_age_micros = cluster_age.map(|age| age.as_micros().try_into().unwrap_or(u64::MAX));
+        Self { message: answer.into(), extension: ResponseExtension { cluster_age_micros } }
     }
 }
 
@@ -73,13 +78,13 @@ mod tests {
 
     #[test]
     fn released_and_extended_messages_read_each_other() {
-        let extended = Response::new(&JoinAnswer::NotReady, true);
+        let extended = Response::new(&JoinAnswer::NotReady, Some(Duration::ZERO));
         let bytes = extended.encode_to_vec();
         assert_eq!(JoinResponse::decode(&*bytes).unwrap(), extended.message);
-        assert!(Response::decode(&*bytes).unwrap().extension.is_founder);
+        assert_eq!(Response::decode(&*bytes).unwrap().extension.cluster_age_micros, Some(0));
 
         let released = Response::decode(&*extended.message.encode_to_vec()).unwrap();
         assert_eq!(released.message, extended.message);
-        assert!(!released.extension.is_founder);
+        assert_eq!(released.extension.cluster_age_micros, None);
     }
 }

@@ -69,16 +69,12 @@ impl Actor for PlacementActor {
         match message {
             PlacementMessage::TopologyChanged(rendezvous) => directory.step(node, Input::TopologyChanged(rendezvous)),
             PlacementMessage::FromPeer(request) => receive(node, directory, request),
-            PlacementMessage::Confirmed(member, confirmation, Some(precedence)) => {
-                directory.step(node, InternalInput::ConfirmedAfterMerge(member, confirmation, precedence));
-            }
-            PlacementMessage::Confirmed(member, confirmation, None) => {
-                directory.step(node, Input::Confirmed(member, confirmation));
+            PlacementMessage::Confirmed(member, confirmation, details) => {
+                directory.step(node, InternalInput::Confirmed(member, confirmation, details));
             }
             PlacementMessage::EndedElsewhere(member, ended, clock) => {
                 directory.ended_elsewhere(node, member, &ended, clock);
             }
-            PlacementMessage::EndedDuringStall(ended) => directory.step(node, InternalInput::EndedDuringStall(ended)),
             PlacementMessage::Fetched(holder, reply) => directory.step(node, InternalInput::Fetched(holder, reply)),
             PlacementMessage::Deactivate(activation, reason) => {
                 directory.step(node, Input::Deactivate(activation, reason));

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use fnv::FnvHashMap;
 use gristmill_core::ownership::DiscardScope;
-use gristmill_core::placement::activations::internal::{ActivationsOut, InternalEffect, InternalEvent, InternalInput};
+use gristmill_core::placement::activations::internal::{
+    ActivationsOut, InternalEffect, InternalEvent, InternalInput, MergeStart,
+};
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
 use gristmill_core::placement::deactivation::{Cause, Phase, Start};
 use gristmill_core::placement::moves::{DropCause, FetchReply, SealedParcel};
@@ -18,9 +20,7 @@ use gristmill_core::request::NotDeliveredReason;
 use gristmill_core::{KindName, Member, Outbox, RequestId};
 use gristmill_messages::cluster::TopologyConfirmationRequest;
 use gristmill_messages::remote::SystemActor;
-use gristmill_messages::{
-    ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash, TopologyVersion, logging,
-};
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash, logging};
 use gristmill_transport::{Lane, watch};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
@@ -420,10 +420,10 @@ impl Activator for Directory {
         });
     }
 
-    fn restart_handover(&self, node: &Arc<Node>, version: TopologyVersion, has_stalled: bool) {
+    fn restart_handover(&self, node: &Arc<Node>, start: MergeStart) {
         // As in `discard`.
         let _runtime = enter_unless_current(&node.runtime);
-        self.step(node, InternalInput::RestartHandover { version, has_stalled });
+        self.step(node, InternalInput::RestartHandover(start));
     }
 
     fn halt(&self, node: &Arc<Node>, cause: Cause) {
@@ -520,7 +520,7 @@ impl DirectoryState {
             Effect::AskConfirmation(member) => self.ask_confirmation(node, member),
             Effect::Confirm(request, confirmation) => {
                 if let Some(peer) = self.peers.remove(&request) {
-                    peer.answer(&ConfirmationResponse::new(&confirmation, self.activations.precedence()));
+                    peer.answer(&ConfirmationResponse::new(&confirmation, self.activations.confirmation_details()));
                 }
             }
             // Only a merge discards such a grain. Its memory counts as lost in a move, wherever the grain runs next.
@@ -584,8 +584,8 @@ impl DirectoryState {
             let _in_flight = in_flight;
             let deadline = deadline_in(CONFIRMATION_TIMEOUT);
             let asked = node.peers.ask(&member, Lane::Control, SystemActor::Placement, &query, deadline).await;
-            if let Some((confirmation, precedence)) = asked.ok().and_then(ConfirmationResponse::read) {
-                send_to_actor(&node, PlacementMessage::Confirmed(member.id, confirmation, precedence));
+            if let Some((confirmation, details)) = asked.ok().and_then(ConfirmationResponse::read) {
+                send_to_actor(&node, PlacementMessage::Confirmed(member.id, confirmation, details));
             }
         });
     }

@@ -15,7 +15,6 @@ use gristmill_messages::{ActivationEpoch, ClusterIdentity, MemberId};
 use gristmill_transport::Lane;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 use super::protocol::{Deactivation, Deactivations};
 use crate::call::reserved::{BACKGROUND_LOOKUP, TOPIC_KIND};
@@ -118,11 +117,6 @@ impl PidCacheState {
     }
 
     fn terminated(&self, member: MemberId, deactivations: Vec<Deactivation>, clock: ActivationEpoch) {
-        if let Some(parts) = self.node.parts().filter(|_| self.node.lease.may_be_evicted(Instant::now())) {
-            let epochs = deactivations.iter().map(|it| (Arc::clone(&it.identity), it.location.epoch));
-            parts.placement.send(PlacementMessage::EndedDuringStall(epochs.collect()));
-        }
-
         let mut ended = Vec::with_capacity(deactivations.len());
         for deactivation in deactivations {
             let hash = deactivation.identity.stable_hash();
@@ -130,7 +124,9 @@ impl PidCacheState {
             ended.push((hash, deactivation.location.activation));
             self.report(deactivation);
         }
-        if let Some(parts) = self.node.parts() {
+        // The notice that a one-way message has found no activation has no clock. It must not end the wait for a
+        // grain's slot, which may still hold its parcel.
+        if let Some(parts) = self.node.parts().filter(|_| clock != ActivationEpoch::default()) {
             parts.placement.send(PlacementMessage::EndedElsewhere(member, ended, clock));
         }
     }

@@ -4,7 +4,9 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gristmill_core::placement::activations::internal::Precedence;
+use gristmill_core::placement::activations::internal::{
+    ConfirmationDetails, EndedGrains, MergeReport, Precedence, Standing,
+};
 use gristmill_core::placement::handover::Confirmation;
 use gristmill_core::placement::{DeactivationReason, Location};
 use gristmill_messages::cluster::TopologyConfirmation;
@@ -18,21 +20,48 @@ use crate::system::shutdown_status::STATUS_QUERY;
 pub(super) type ConfirmationResponse = Extended<TopologyConfirmation, ConfirmationExtension>;
 
 impl ConfirmationResponse {
-    pub(super) fn new(confirmation: &Confirmation, precedence: Option<Precedence>) -> Self {
-        let encode = |Precedence { has_run, members, oldest: Reverse(oldest) }| ConfirmationExtension {
-            has_stalled: !has_run,
-            former_members: members,
-            oldest_former_member: Bytes::copy_from_slice(&oldest.to_bytes()),
-        };
-        Self { message: confirmation.into(), extension: precedence.map(encode).unwrap_or_default() }
+    pub(super) fn new(confirmation: &Confirmation, details: ConfirmationDetails) -> Self {
+        let of_merge = details.merge.map(ConfirmationExtension::from).unwrap_or_default();
+        let extension = ConfirmationExtension { formed_at: details.formed_at.get(), ..of_merge };
+        Self { message: confirmation.into(), extension }
     }
 
     /// `None` if it is malformed.
-    pub(super) fn read(self) -> Option<(Confirmation, Option<Precedence>)> {
-        let ConfirmationExtension { has_stalled, former_members: members, oldest_former_member } = self.extension;
-        let oldest = MemberId::try_from(&*oldest_former_member).ok();
-        let precedence = oldest.map(|oldest| Precedence { has_run: !has_stalled, members, oldest: Reverse(oldest) });
-        Some((self.message.try_into().ok()?, precedence))
+    pub(super) fn read(self) -> Option<(Confirmation, ConfirmationDetails)> {
+        let formed_at = ActivationEpoch::new(self.extension.formed_at);
+        Some((self.message.try_into().ok()?, ConfirmationDetails { formed_at, merge: self.extension.into_report() }))
+    }
+}
+
+impl From<MergeReport> for ConfirmationExtension {
+    fn from(MergeReport { standing, ended }: MergeReport) -> Self {
+        let Standing { precedence, awaits_successor, next_activation } = standing;
+        Self {
+            has_stalled: !precedence.has_run,
+            former_members: precedence.members,
+            oldest_former_member: Bytes::copy_from_slice(&precedence.oldest.0.to_bytes()),
+            former_formed_at: precedence.formed_at.0.get(),
+            ended: ended.hashes.into_iter().collect(),
+            ended_has_overflowed: ended.has_overflowed,
+            awaits_successor,
+            next_activation,
+            ..Self::default()
+        }
+    }
+}
+
+impl ConfirmationExtension {
+    fn into_report(self) -> Option<MergeReport> {
+        let precedence = Precedence {
+            has_run: !self.has_stalled,
+            members: self.former_members,
+            formed_at: Reverse(ActivationEpoch::new(self.former_formed_at)),
+            oldest: Reverse(MemberId::try_from(&*self.oldest_former_member).ok()?),
+        };
+        let ended = EndedGrains { hashes: self.ended.into_iter().collect(), has_overflowed: self.ended_has_overflowed };
+        let next_activation = if self.next_activation == 0 { u64::MAX } else { self.next_activation };
+        let standing = Standing { precedence, awaits_successor: self.awaits_successor, next_activation };
+        Some(MergeReport { standing, ended })
     }
 }
 

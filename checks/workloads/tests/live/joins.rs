@@ -222,6 +222,35 @@ async fn late_member_becomes_the_successor() {
     assert_eq!(visit(&new).await, [2; ROOMS]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn late_successor_outdates_only_the_room_that_it_has_run() {
+    let site = Site::default();
+    let old = start(site.config('a', "a")).await;
+    visit(&old).await;
+    let new = start(site.late('d', "da", 3 * SECOND)).await;
+    RoomClient::new(&new.1, "0").visit().await.unwrap();
+    new.1.grain(("room", "0")).deactivate().await.unwrap();
+
+    old.0.shutdown(Shutdown::graceful(2 * WARM_UP).wait_for_successor()).await.unwrap();
+    assert_eq!(visit(&new).await, Vec::from_iter((0..ROOMS).map(|room| if room == 0 { 1 } else { 2 })));
+}
+
+/// The member that holds the rooms is younger than the late one, but its cluster is older.
+#[tokio::test(start_paused = true)]
+async fn deploy_before_a_merge_keeps_the_rooms() {
+    let site = Site::default();
+    let first = start(site.config('a', "a")).await;
+    visit(&first).await;
+    let late = start(site.late('d', "db", WARM_UP)).await;
+    let second = start(site.config('b', "a")).await;
+    first.0.shutdown(Shutdown::graceful(WARM_UP)).await.unwrap();
+    assert_eq!([visit(&second).await, visit(&late).await], [[2; ROOMS], [1; ROOMS]]);
+
+    let members = [second, late];
+    until(|| members.iter().all(|member| size(member) == 2) && lost_states(&members) == ROOMS as u64).await;
+    assert_eq!(visit(&members[0]).await, [3; ROOMS]);
+}
+
 /// Only its outgoing connections are refused.
 #[tokio::test(start_paused = true)]
 async fn late_member_does_not_evict_one_that_finds_it() {

@@ -202,3 +202,25 @@ fn stall_during_an_outage_spares_unstored_trait_grains() {
         assert!(has_seen(world, |it| matches!(it, ClusterEvent::ActivationsDiscarded { activations: GRAINS, .. })));
     });
 }
+
+/// The old host tells the sender that the activation has stopped. Its state is still in transit then.
+#[test]
+fn one_way_message_to_a_moving_room_does_not_reset_it() {
+    for seed in seeds_or(6) {
+        run_once(World::builder().without_database(), seed, async |world| {
+            let [rooms, _] = kinds();
+            world.start(2, [rooms]).await;
+            let clock = world.clone();
+            let visits = world.spawn_on(1, async move |context| {
+                visit(&context).await;
+                clock.inject(Fault::new(Action::Restart, 0, 10 * SECOND));
+                for room in (0..GRAINS).cycle().take(1_000) {
+                    RoomClient::new(&context, room.to_string()).touch().one_way().await.unwrap();
+                    sleep(Duration::from_millis(1)).await;
+                }
+                visit(&context).await
+            });
+            assert_eq!(visits.await.unwrap(), [2; GRAINS], "seed {seed}");
+        });
+    }
+}

@@ -81,7 +81,7 @@ impl Membership {
     }
 
     fn complete_join(&mut self) {
-        self.is_founder |= self.cx.table.live().all(|record| record.stage() < Stage::Up);
+        self.formed_at = self.cx.table.live().all(|record| record.stage() < Stage::Up).then_some(self.cx.now);
         self.joining.end(&mut self.cx);
         if !self.cx.is_witness_in_charge {
             self.partition.start(&mut self.cx);
@@ -126,9 +126,6 @@ impl Membership {
 
     pub(super) fn join_requested(&mut self, request: RequestId, joiner: &Record) {
         self.heard();
-        if joiner.stage() == Stage::Joining {
-            self.note_starting(joiner.id());
-        }
         if self.cx.phase == Phase::Joining && self.witnessed.is_none() {
             self.joining.asked_by(joiner, &mut self.cx);
         }

@@ -5,7 +5,6 @@ use gristmill_messages::MemberId;
 use super::Membership;
 use crate::member::MemberStatus;
 use crate::membership::config::Downing;
-use crate::membership::context::Task;
 use crate::membership::join::request_join;
 use crate::membership::partition::lease::pause_for_merge;
 use crate::membership::protocol::message::JoinAnswer;
@@ -13,6 +12,14 @@ use crate::membership::table::Merged;
 use crate::membership::table::record::{Record, Stage};
 
 impl Membership {
+    /// Whether a handover after a merge need not wait for the members that this node has known before. With
+    /// [`Downing::Off`], they may be the other cluster. After a stall, they may have outdated states.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn trusts_peers_in_a_merge(&self) -> bool {
+        self.cx.lacks_storage && self.cx.config.downing != Downing::Off && !self.awaits_merge()
+    }
+
     /// Asks a joiner that is a member of another cluster for its table. Returns the rejection of its request, if any.
     pub(super) fn prepare_merge(&mut self, joiner: &Record) -> Option<JoinAnswer> {
         if self.witnessed.is_some() || joiner.stage() < Stage::Up || self.cx.table.get(joiner.id()).is_some() {
@@ -24,8 +31,6 @@ impl Membership {
             // This node would take the next refusal for a crash, and evict the joiner.
             return Some(JoinAnswer::Undecided);
         }
-        // The handover should begin with all its members, so that each learns which grains have run here.
-        self.cx.timers.schedule(Task::Topology, self.cx.now + self.cx.config.topology_window);
         None
     }
 
@@ -44,7 +49,7 @@ impl Membership {
         };
         if is_merge && self.cx.may_run_grains() {
             self.has_merged = true;
-            self.is_founder = false;
+            self.formed_at = None;
             if self.awaits_merge() {
                 // The handover needs that time to find the grains that the other cluster runs.
                 pause_for_merge(&mut self.cx);

@@ -7,8 +7,8 @@
 //! while another member is suspected, because that one could not hand over its grains. A member that rejoins in the
 //! same process has no warm-up.
 //!
-//! A warm-up protects a cluster that is older than the process. The member that has formed the cluster is a *founder*.
-//! If a founder accepts a node that has seen it starting, that node has no warm-up, and is a founder too. So members
+//! A warm-up protects a cluster that is older than the process. The member that has formed the cluster is its
+//! *founder*, and tells each joiner how long ago that was. A node that had started by then has no warm-up, so members
 //! that start together share the grains at once.
 
 use alloc::collections::BTreeSet;
@@ -23,6 +23,7 @@ use crate::member::{KindName, MemberStatus};
 use crate::membership::context::{Phase, Task};
 use crate::membership::table::record::Record;
 use crate::membership::witness::Roster;
+use crate::time::Timestamp;
 
 #[derive(Debug, Default)]
 pub(super) struct WarmUp {
@@ -31,23 +32,18 @@ pub(super) struct WarmUp {
     withheld: BTreeSet<KindName>,
     /// The members that are still up, but have begun their departure.
     departing: BTreeSet<MemberId>,
-    /// The nodes that this one has seen while they were in no cluster.
-    starting: BTreeSet<MemberId>,
     /// The nodes in the first roster that this node has read from the witness.
     first_roster: Option<Vec<MemberId>>,
 }
 
 impl WarmUp {
-    /// The most nodes that are remembered as starting.
-    const MAX_STARTING: usize = 256;
-
     pub(super) fn note_roster(&mut self, roster: &Roster) {
         self.first_roster.get_or_insert_with(|| roster.members.iter().map(|entry| entry.id).collect());
     }
 
-    /// Whether a member was not up yet when this node started.
-    fn has_seen_start_of(&self, member: MemberId) -> bool {
-        self.starting.contains(&member) || self.first_roster.as_ref().is_some_and(|listed| !listed.contains(&member))
+    /// Unlike a comparison of the times, this also holds if the founder was only a round trip faster.
+    fn has_read_roster_before(&self, founder: MemberId) -> bool {
+        self.first_roster.as_ref().is_some_and(|listed| !listed.contains(&founder))
     }
 }
 
@@ -62,27 +58,18 @@ impl Membership {
         self.warm_up = WarmUp { duration, withheld, ..WarmUp::default() };
     }
 
-    /// Whether this member has formed its cluster or started with it, and has not merged it with another one.
+    /// How long ago this member has formed its cluster, unless it has merged that with another one.
     #[doc(hidden)]
     #[must_use]
-    pub const fn is_founder(&self) -> bool {
-        self.is_founder
+    pub fn cluster_age(&self, now: Timestamp) -> Option<Duration> {
+        self.formed_at.map(|at| now.since(at))
     }
 
-    /// Reports that a node is in no cluster yet.
+    /// Reports that the next input is the founder's acceptance of a request that was sent at this time.
     #[doc(hidden)]
-    pub fn note_starting(&mut self, node: MemberId) {
-        let WarmUp { withheld, starting, .. } = &mut self.warm_up;
-        if !withheld.is_empty() && starting.len() < WarmUp::MAX_STARTING {
-            starting.insert(node);
-        }
-    }
-
-    /// Reports that the next input is an acceptance from this [founder](Self::is_founder).
-    #[doc(hidden)]
-    pub fn note_founder(&mut self, founder: MemberId) {
-        if self.warm_up.has_seen_start_of(founder) {
-            self.is_founder = true;
+    pub fn note_founder(&mut self, founder: MemberId, cluster_age: Duration, sent_at: Timestamp) {
+        let has_started_before = sent_at.since_origin() > cluster_age || self.warm_up.has_read_roster_before(founder);
+        if has_started_before {
             self.warm_up.duration = Duration::ZERO;
             self.cx.timers.cancel(Task::WarmUp);
         }

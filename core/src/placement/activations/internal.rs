@@ -3,6 +3,7 @@
 //! The public enums are exhaustive and cannot grow, so new variants are added here.
 //! This module is not a stable API.
 
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -68,18 +69,10 @@ pub enum InternalInput {
         /// The kinds whose activations may hold outdated state.
         kinds: Vec<KindName>,
     },
-    /// Two clusters have merged. Nothing is activated until every member has confirmed the topology with this version,
-    /// or a later one.
-    RestartHandover {
-        /// That version.
-        version: TopologyVersion,
-        /// This member has started no turn since a stall.
-        has_stalled: bool,
-    },
-    /// Like [`Input::Confirmed`], from a member that has been in a merge.
-    ConfirmedAfterMerge(MemberId, Confirmation, Precedence),
-    /// While this node lacks its lease, another member has announced the end of activations with these epochs.
-    EndedDuringStall(Vec<(Arc<ClusterIdentity>, ActivationEpoch)>),
+    /// Two clusters have merged. Nothing is activated until the members have confirmed their common topology.
+    RestartHandover(MergeStart),
+    /// Like [`Input::Confirmed`], with what that type lacks.
+    Confirmed(MemberId, Confirmation, ConfirmationDetails),
     /// The [request](InternalEffect::RequestDiscard) of another member.
     DiscardRequested(Vec<ActivationId>),
     /// Like [`Input::Ended`] or [`Input::ActivationFailed`], for an activation that leaves a parcel.
@@ -94,6 +87,72 @@ pub enum InternalInput {
     Fetched(MemberId, Option<FetchReply>),
 }
 
+/// The situation of this node when it learns of a merge.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct MergeStart {
+    /// That of the first topology with both clusters.
+    pub version: TopologyVersion,
+    /// It has started no turn since a stall.
+    pub has_stalled: bool,
+    /// It is shutting down as the last host, and its parcels wait for a new one.
+    pub awaits_successor: bool,
+    /// The members that it has known so far were in its cluster all along, so it need not wait for them.
+    pub trusts_peers: bool,
+}
+
+/// What a member sends with a [`Confirmation`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ConfirmationDetails {
+    /// When its cluster was formed. It is zero for version 0.1.5, and the maximum until the member knows.
+    pub formed_at: ActivationEpoch,
+    /// Set during a merge, and shortly after it.
+    pub merge: Option<MergeReport>,
+}
+
+/// What the others need to know of a member to decide which states remain in a merge.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MergeReport {
+    /// It does not change during the merge.
+    pub standing: Standing,
+    /// Those of its cluster, as far as it has seen them.
+    pub ended: EndedGrains,
+}
+
+/// How the states of a member compare with those of another cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Standing {
+    /// That of its states.
+    pub precedence: Precedence,
+    /// See [`MergeStart::awaits_successor`].
+    pub awaits_successor: bool,
+    /// Its slots with this id or a higher one have begun after the merge.
+    pub next_activation: u64,
+}
+
+/// The grains of which an activation has ended.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct EndedGrains {
+    /// The stable hashes of their identities.
+    pub hashes: BTreeSet<u64>,
+    /// There were too many to remember, so any grain may be among them.
+    pub has_overflowed: bool,
+}
+
+impl EndedGrains {
+    /// It adds at most 32 KiB to a confirmation.
+    pub(super) const CAPACITY: usize = 4_096;
+
+    pub(super) fn insert(&mut self, hash: u64) {
+        if !self.has_overflowed && self.hashes.insert(hash) && self.hashes.len() > Self::CAPACITY {
+            *self = Self { hashes: BTreeSet::new(), has_overflowed: true };
+        }
+    }
+
+    pub(super) fn may_contain(&self, hash: u64) -> bool {
+        self.has_overflowed || self.hashes.contains(&hash)
+    }
+}
+
 /// Whose state remains if clusters that have merged have the same grain. The fields are compared in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Precedence {
@@ -101,7 +160,9 @@ pub struct Precedence {
     pub has_run: bool,
     /// The size of its cluster before the merge. A pod that has briefly run alone thus resets no grain.
     pub members: u32,
-    /// The oldest member of that cluster.
+    /// When that cluster was formed. Its members may all have been replaced since.
+    pub formed_at: Reverse<ActivationEpoch>,
+    /// The oldest member of that cluster. It also tells the sides of a partition apart.
     pub oldest: Reverse<MemberId>,
 }
 

@@ -1,23 +1,28 @@
 //! Decides which state remains if clusters that have merged have the same grain. No other grain is affected.
 //!
-//! Each member reports its [`Precedence`] with its confirmations. The holder with the highest one keeps its state, and
-//! the holders in other clusters lose theirs. A confirmation lists the grains for which its receiver outranks the
-//! sender, so one of any two holders sees the other. It decides at once, because another member may be slow to confirm.
-//! The owner sees all holders, and decides again before its first fetch. It may have joined during the merge.
+//! Each member sends a [`MergeReport`] with its confirmations. The holder with the highest [`Precedence`] keeps its
+//! state, and the holders in other clusters lose theirs. A confirmation lists the grains for which its receiver
+//! outranks the sender, so one of any two holders sees the other. It decides at once, because another member may be slow
+//! to confirm. The owner sees all holders, and decides again before its first fetch. It may have joined during the merge.
+//!
+//! A state may also have been out of service while the other cluster ran: its member has stalled, or its parcel has
+//! waited for a successor. It is then outdated if that cluster has run the grain at all. So the report also has the
+//! grains that have [ended](EndedGrains) there.
 //!
 //! If the owner discards its own activation, the grain moves to it as if it had never run there. A member that has
 //! stalled starts no turn for a while after the merge, so its activations are discarded before they answer.
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
 
-use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyVersion};
+use gristmill_messages::{ActivationEpoch, ActivationId, MemberId, TopologyVersion};
 
 use super::Activations;
-use super::internal::{ActivationsOut, InternalEffect, Precedence};
+use super::internal::{
+    ActivationsOut, ConfirmationDetails, EndedGrains, InternalEffect, MergeReport, MergeStart, Precedence, Standing,
+};
 use super::table::Slot;
 use crate::placement::DeactivationReason;
 use crate::placement::handover::Confirmation;
@@ -25,7 +30,12 @@ use crate::time::Timestamp;
 use crate::topology::Topology;
 
 /// Version 0.1.5 reports none. During an upgrade, its members are the existing cluster.
-const OF_OLDER_VERSION: Precedence = Precedence { has_run: true, members: u32::MAX, oldest: Reverse(MemberId::new(0)) };
+const OF_OLDER_VERSION: Precedence = Precedence {
+    has_run: true,
+    members: u32::MAX,
+    formed_at: Reverse(ActivationEpoch::new(0)),
+    oldest: Reverse(MemberId::new(0)),
+};
 
 /// How long a member still reports its precedence after its own handover, for the members that finish later.
 const REPORT_TIME: Duration = Duration::from_secs(10);
@@ -34,10 +44,9 @@ const REPORT_TIME: Duration = Duration::from_secs(10);
 pub(super) struct Merges {
     pending: Option<Merge>,
     /// That of this node in a pending or recent merge.
-    precedence: Option<Precedence>,
+    standing: Option<Standing>,
     finished_at: Timestamp,
-    /// An activation has ended in this node's cluster, so its slots do not show every grain that it has run.
-    has_seen_an_end: bool,
+    ended: EndedGrains,
     /// The slots of other members that have lost a merge. They may have a parcel by the time they are discarded.
     outdated: BTreeSet<Holder>,
 }
@@ -47,143 +56,136 @@ pub(super) struct Merges {
 struct Merge {
     /// That of the first topology with both clusters.
     version: TopologyVersion,
-    /// Includes that of this node, unless it has joined during the merge.
-    precedences: BTreeMap<MemberId, Precedence>,
-    /// A member has reported its precedence since the last decision.
+    /// The latest one of each other member.
+    reports: BTreeMap<MemberId, MergeReport>,
+    /// A member has sent its first report since the last decision.
     has_news: bool,
 }
 
 type Holder = (MemberId, ActivationId);
 
 impl Merges {
-    /// The ends that a merge itself causes do not count.
-    pub(super) const fn note_end(&mut self) {
-        self.has_seen_an_end |= self.pending.is_none();
-    }
-
     pub(super) fn is_outdated(&self, holder: MemberId, activation: ActivationId) -> bool {
         self.outdated.contains(&(holder, activation))
     }
 }
 
 impl Merge {
-    /// Two holders in one cluster have the original and the copy of a parcel, so neither loses to the other.
-    fn losers(&self, mut holders: Vec<Holder>) -> Vec<Holder> {
-        let precedence = |(member, _): &Holder| *self.precedences.get(member).unwrap_or(&OF_OLDER_VERSION);
-        let highest = holders.iter().map(precedence).max();
-        holders.retain(|holder| highest.is_some_and(|highest| highest.oldest != precedence(holder).oldest));
-        holders
-    }
-
-    /// Whether all members of a holder's cluster are leaving, so that its parcels have waited for a successor.
-    fn awaits_successor(&self, holder: MemberId, topology: &Topology) -> bool {
-        let cluster_of = |member| self.precedences.get(&member).map(|precedence| precedence.oldest);
-        let Some(cluster) = cluster_of(holder) else { return false };
-        topology.members().iter().all(|member| cluster_of(member.id).is_some_and(|other| other != cluster))
+    const fn new(version: TopologyVersion) -> Self {
+        Self { version, reports: BTreeMap::new(), has_news: false }
     }
 }
 
 impl Activations {
-    /// That of this node in a pending or recent merge. It is sent with each [confirmation](super::Effect::Confirm).
+    /// What this node sends with each [confirmation](super::Effect::Confirm).
     #[doc(hidden)]
     #[must_use]
-    pub const fn precedence(&self) -> Option<Precedence> {
-        self.merges.precedence
+    pub fn confirmation_details(&self) -> ConfirmationDetails {
+        let report = |standing| MergeReport { standing, ended: self.merges.ended.clone() };
+        ConfirmationDetails { formed_at: self.handover.clock.formed_at(), merge: self.merges.standing.map(report) }
+    }
+
+    /// An activation that has lost a merge outdates no other state.
+    pub(super) fn note_own_end(&mut self, slot: &Slot) {
+        if slot.has_started() && !is_discarded(slot) && !self.local.contains(&slot.identity.kind) {
+            self.merges.ended.insert(slot.hash);
+        }
+    }
+
+    /// During a join or a merge, the announcement may come from another cluster.
+    pub(super) fn note_end_elsewhere(&mut self, hash: u64) {
+        if self.handover.serves() && self.merges.standing.is_none() {
+            self.merges.ended.insert(hash);
+        }
     }
 
     /// A node may learn of the other cluster in several steps.
-    pub(super) fn begin_merge(&mut self, version: TopologyVersion, has_stalled: bool) {
+    pub(super) fn begin_merge(&mut self, start: MergeStart) {
         if self.merges.pending.is_some() {
             return;
         }
         let former = self.rendezvous.topology();
         let precedence = Precedence {
-            has_run: !has_stalled,
+            has_run: !start.has_stalled,
             members: u32::try_from(all_members(former).count()).unwrap_or(u32::MAX),
+            formed_at: Reverse(self.handover.clock.formed_at()),
             oldest: Reverse(all_members(former).min().unwrap_or(self.me)),
         };
-        let precedences = BTreeMap::from([(self.me, precedence)]);
-        self.merges.pending = Some(Merge { version, precedences, has_news: false });
-        self.merges.precedence = Some(precedence);
+        let next_activation = self.next.get();
+        self.merges.standing = Some(Standing { precedence, awaits_successor: start.awaits_successor, next_activation });
+        self.merges.pending = Some(Merge::new(start.version));
     }
 
-    /// A confirmation of another topology may have the precedence of an earlier merge.
-    pub(super) fn note_precedence(&mut self, member: MemberId, confirmation: &Confirmation, precedence: Precedence) {
-        if confirmation.topology != self.handover.topology() {
+    pub(super) fn note_details(&mut self, member: MemberId, confirmation: &Confirmation, details: ConfirmationDetails) {
+        self.handover.clock.follow_formation(details.formed_at);
+        // A confirmation of another topology may have the report of an earlier merge.
+        let Some(mut report) = details.merge.filter(|_| confirmation.topology == self.handover.topology()) else {
             return;
-        }
-        let is_joining = self.merges.precedence.is_none() && self.table.len() == 0 && !self.handover.serves();
+        };
+        let is_joining = self.merges.standing.is_none() && self.table.len() == 0 && !self.handover.serves();
         if is_joining {
-            let version = self.rendezvous.topology().version();
-            self.merges.pending.get_or_insert(Merge { version, precedences: BTreeMap::new(), has_news: false });
+            self.merges.pending.get_or_insert(Merge::new(self.rendezvous.topology().version()));
         }
-        if let Some(merge) = &mut self.merges.pending {
-            merge.has_news |= merge.precedences.insert(member, precedence).is_none();
+        let Some(merge) = &mut self.merges.pending else { return };
+        if self.merges.standing.is_some_and(|own| !own.precedence.has_run) {
+            // The handover omits a listed grain whose end has overtaken the confirmation.
+            report.ended.hashes.extend(confirmation.running.iter().map(|(hash, _)| *hash));
         }
+        merge.has_news |= merge.reports.insert(member, report).is_none();
     }
 
     /// Whether callers of the other cluster could find activations here that are about to be discarded.
     pub(super) fn may_yield(&self) -> bool {
-        let Some((merge, precedence)) = self.merges.pending.as_ref().zip(self.merges.precedence) else { return false };
+        let Some((merge, own)) = self.merges.pending.as_ref().zip(self.merges.standing) else { return false };
         let topology = self.rendezvous.topology();
-        topology.version() < merge.version || 2 * precedence.members as usize <= all_members(topology).count()
+        topology.version() < merge.version || 2 * own.precedence.members as usize <= all_members(topology).count()
     }
 
-    /// A grain that does not move may end before it is listed. Its end then shows that it has run elsewhere.
-    pub(super) fn discard_if_older(
-        &mut self,
-        now: Timestamp,
-        ended: Vec<(Arc<ClusterIdentity>, ActivationEpoch)>,
-        out: &mut ActivationsOut,
-    ) {
-        let mut older = Vec::new();
-        for (identity, epoch) in ended {
-            let slot = self.table.of_identity(&identity).filter(|slot| !slot.is_parked() && !is_discarded(slot));
-            older.extend(slot.filter(|slot| slot.location(self.me).epoch < epoch).map(|slot| slot.activation));
-        }
-        self.discard_activations(now, older, out);
-    }
-
-    /// Decides among the members that have reported their precedence, and among all once they have confirmed.
+    /// Decides among the members that have sent a report, and among all once they have confirmed.
     pub(super) fn resolve_overlaps(&mut self, now: Timestamp, out: &mut ActivationsOut) {
         let Some(mut merge) = self.merges.pending.take() else {
-            self.merges.precedence.take_if(|_| now.since(self.merges.finished_at) >= REPORT_TIME);
+            self.merges.standing.take_if(|_| now.since(self.merges.finished_at) >= REPORT_TIME);
             return;
         };
-        if self.handover.serves() {
-            self.discard_losers(now, &merge, |_| true, out);
+        let is_complete = self.handover.serves();
+        if core::mem::take(&mut merge.has_news) || is_complete {
+            let losers = self.losers(&merge);
+            self.discard_losers(now, losers, out);
+        }
+        if is_complete {
             self.merges.finished_at = now;
             let held = self.handover.take_held();
             self.release(held, out);
-            return;
+        } else {
+            self.merges.pending = Some(merge);
         }
-        if core::mem::take(&mut merge.has_news) {
-            self.discard_losers(now, &merge, |(member, _)| merge.precedences.contains_key(member), out);
+    }
+
+    fn losers(&self, merge: &Merge) -> BTreeMap<MemberId, Vec<ActivationId>> {
+        let own = self.merges.standing.map(|standing| (self.me, (standing, &self.merges.ended)));
+        let others = merge.reports.iter().map(|(member, report)| (*member, (report.standing, &report.ended)));
+        let reports = Reports(others.chain(own).collect());
+        let rivals: BTreeMap<_, _> = reports.0.keys().map(|it| (*it, reports.ends_that_outdate(*it))).collect();
+
+        let mut losers = BTreeMap::<_, Vec<_>>::new();
+        for (hash, mut holders) in self.holders() {
+            holders.retain(|holder| reports.predates_merge(*holder).unwrap_or_else(|| self.handover.serves()));
+            let has_ended = |member| rivals.get(&member).is_some_and(|all| all.iter().any(|it| it.may_contain(hash)));
+            let mut lost: Vec<_> = holders.extract_if(.., |(member, _)| has_ended(*member)).collect();
+            lost.extend(reports.outranked(holders));
+            for (member, activation) in lost {
+                losers.entry(member).or_default().push(activation);
+            }
         }
-        self.merges.pending = Some(merge);
+        losers
     }
 
     fn discard_losers(
         &mut self,
         now: Timestamp,
-        merge: &Merge,
-        is_considered: impl Fn(&Holder) -> bool,
+        mut losers: BTreeMap<MemberId, Vec<ActivationId>>,
         out: &mut ActivationsOut,
     ) {
-        // A grain whose parcel has waited may have run and ended here in that time.
-        let topology = self.rendezvous.topology();
-        let may_have_ended =
-            |member| member != self.me && self.merges.has_seen_an_end && merge.awaits_successor(member, topology);
-        let mut losers = BTreeMap::<MemberId, Vec<_>>::new();
-        for mut holders in self.holders().into_values() {
-            holders.retain(&is_considered);
-            let mut lost: Vec<_> = holders.extract_if(.., |(member, _)| may_have_ended(*member)).collect();
-            lost.extend(merge.losers(holders));
-            for (member, activation) in lost {
-                losers.entry(member).or_default().push(activation);
-            }
-        }
-
         if let Some(own) = losers.remove(&self.me) {
             for activation in &own {
                 self.discard_parcel(*activation, out);
@@ -198,16 +200,51 @@ impl Activations {
         }
     }
 
-    /// The slots of each identity that another member has listed, by its stable hash.
+    /// The slots that could lose, by the stable hash of their identity. Unless this node's states were out of service,
+    /// that takes a slot which another member has listed.
     fn holders(&self) -> BTreeMap<u64, Vec<Holder>> {
         let mut holders = BTreeMap::<_, Vec<_>>::new();
         for (hash, holder) in self.handover.listings() {
             holders.entry(hash).or_default().push(holder);
         }
+        let was_out = self.merges.standing.is_some_and(|own| !own.precedence.has_run || own.awaits_successor);
         for slot in self.table.iter().filter(|slot| !is_discarded(slot)) {
-            holders.entry(slot.hash).and_modify(|all| all.push((self.me, slot.activation)));
+            if holders.contains_key(&slot.hash) || was_out && !self.local.contains(&slot.identity.kind) {
+                holders.entry(slot.hash).or_default().push((self.me, slot.activation));
+            }
         }
         holders
+    }
+}
+
+/// What the members have reported so far, including this node.
+struct Reports<'a>(BTreeMap<MemberId, (Standing, &'a EndedGrains)>);
+
+impl Reports<'_> {
+    fn precedence(&self, member: MemberId) -> Precedence {
+        self.0.get(&member).map_or(OF_OLDER_VERSION, |(standing, _)| standing.precedence)
+    }
+
+    /// A member that has finished its handover may have activated the grain again. `None` if it has sent no report.
+    fn predates_merge(&self, (member, activation): Holder) -> Option<bool> {
+        self.0.get(&member).map(|(standing, _)| activation.get() < standing.next_activation)
+    }
+
+    /// Two holders in one cluster have the original and the copy of a parcel, so neither loses to the other.
+    fn outranked(&self, mut holders: Vec<Holder>) -> Vec<Holder> {
+        let highest = holders.iter().map(|(member, _)| self.precedence(*member)).max();
+        holders.retain(|(member, _)| highest.is_some_and(|highest| highest.oldest != self.precedence(*member).oldest));
+        holders
+    }
+
+    /// The ends in other clusters, if the holder's states were out of service.
+    fn ends_that_outdate(&self, holder: MemberId) -> Vec<&EndedGrains> {
+        let own = self.precedence(holder);
+        let has_waited = self.0.get(&holder).is_some_and(|(standing, _)| standing.awaits_successor);
+        // A member that has stalled may have missed that the oldest member of its cluster has left.
+        let has_missed = |other: Precedence| has_waited || !own.has_run && other.formed_at != own.formed_at;
+        let is_rival = |other: Precedence| other.has_run && other.oldest != own.oldest && has_missed(other);
+        self.0.values().filter(|(other, _)| is_rival(other.precedence)).map(|(_, ended)| *ended).collect()
     }
 }
 

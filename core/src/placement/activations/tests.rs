@@ -1,3 +1,4 @@
+use super::internal::MergeStart;
 use super::*;
 use crate::Member;
 use crate::topology::Topology;
@@ -124,7 +125,8 @@ impl DirectoryNode {
     /// The effects of restarting the handover, without timers.
     fn restart_handover(&mut self, version: u64) -> Vec<Effect> {
         let mut out = Outbox::new();
-        let input = InternalInput::RestartHandover { version: TopologyVersion::new(version), has_stalled: false };
+        let start = MergeStart { version: TopologyVersion::new(version), ..MergeStart::default() };
+        let input = InternalInput::RestartHandover(start);
         self.activations.handle_internal(self.now, input, &mut out);
         bulk::Output::of(out).effects
     }

@@ -10,7 +10,7 @@ use ractor::ActorRef;
 use tokio::time::{Instant, timeout};
 
 use super::MemberListState;
-use crate::node::{MemberListMessage, Node, PeerRequest, Responder, refuse_unknown};
+use crate::node::{Founder, MemberListMessage, Node, PeerRequest, refuse_unknown};
 use crate::runtime::tasks::spawn_boxed;
 use crate::system::member_list::join_request::{Request, Response};
 
@@ -27,7 +27,7 @@ impl MemberListState {
         if origin.is_some_and(|origin| self.membership.is_stranger(joiner.id(), &origin)) {
             let reason = "it has the same name and secret, but other seeds and members".to_owned();
             self.warn_of_other_cluster(&joiner.member().address, &reason);
-            return request.answer(&Response::new(&JoinAnswer::Blocked { reason, retry_after: Duration::ZERO }, false));
+            return request.answer(&Response::new(&JoinAnswer::Blocked { reason, retry_after: Duration::ZERO }, None));
         }
         let id = self.node.request_id();
         self.joins.insert(id, request);
@@ -39,13 +39,12 @@ impl MemberListState {
         myself: &ActorRef<MemberListMessage>,
         address: Address,
         answer: Result<JoinAnswer, ContactFailure>,
-        responder: Option<Responder>,
+        founder: Option<Founder>,
     ) {
         self.pending_joins.remove(&address);
-        match (&answer, responder) {
-            (Ok(JoinAnswer::NotReady), Some(Responder { id, .. })) => self.membership.note_starting(id),
-            (Ok(JoinAnswer::Accepted { .. }), Some(Responder { id, is_founder: true })) => {
-                self.membership.note_founder(id);
+        match (&answer, founder) {
+            (Ok(JoinAnswer::Accepted { .. }), Some(Founder { id, cluster_age, asked_at })) => {
+                self.membership.note_founder(id, cluster_age, asked_at);
             }
             (Err(ContactFailure::Refused(reason)), _) => self.warn_of_other_cluster(&address, reason),
             _ => {}
@@ -108,9 +107,9 @@ impl MemberListState {
             if joins && answer.is_err() && sent_at.elapsed() > late / 2 && is_listening(&node, &address).await {
                 drop(myself.cast(MemberListMessage::Busy));
             }
-            let responder = answer.as_ref().ok().map(|(_, responder)| *responder);
+            let founder = answer.as_ref().ok().and_then(|(_, founder)| *founder);
             let answer = answer.map(|(answer, _)| answer);
-            drop(myself.cast(MemberListMessage::JoinAnswered { address, answer, responder }));
+            drop(myself.cast(MemberListMessage::JoinAnswered { address, answer, founder }));
         });
     }
 }

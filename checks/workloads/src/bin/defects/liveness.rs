@@ -94,7 +94,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "ColdStartWarmsUp",
         rule: "deploy_completes",
         file: "core/src/membership/machine/warm_up.rs",
-        text: "self.warm_up.has_seen_start_of(founder)",
-        replacement: "!$ON && $0",
+        text: "if has_started_before",
+        replacement: "$0 && !$ON",
     },
 ];

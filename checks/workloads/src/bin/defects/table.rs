@@ -506,7 +506,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "MergeWithoutHandover",
         rule: "planned_move_resets_no_grain",
         file: "core/src/placement/activations.rs",
-        text: "self.handover.restart(now, version);",
+        text: "self.handover.restart(now, start.version, start.trusts_peers);",
         replacement: "if !$ON { $0 }",
     },
     // A merge ignores that a member has stalled.
@@ -514,7 +514,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "OlderStateRemains",
         rule: "replaced_activation_starts_no_turn",
         file: "core/src/placement/activations/merge.rs",
-        text: "has_run: !has_stalled",
+        text: "has_run: !start.has_stalled",
         replacement: "$0 || $ON",
     },
     // A member accepts any cluster that has had its address.

@@ -101,6 +101,24 @@ fn room_that_only_the_stalled_members_have_served_is_kept() {
 }
 
 #[test]
+fn room_that_the_new_cluster_has_deactivated_does_not_go_back() {
+    for seed in seeds_or(3) {
+        run_once(World::builder().without_database(), seed, async |world| {
+            let restarted = seed as usize % 3;
+            replace_majority(world, restarted, async || visit_on(world, 0, ALL).await).await;
+            visit_on(world, restarted, ALL).await;
+            let deactivate = async |context: ClusterContext| {
+                for room in ALL {
+                    context.grain((RoomClient::KIND, &*room.to_string())).deactivate().await.unwrap();
+                }
+            };
+            world.spawn_on(restarted, deactivate).await.unwrap();
+            assert_eq!(visit_on(world, (restarted + 1) % 3, ALL).await, [1; GRAINS], "seed {seed}");
+        });
+    }
+}
+
+#[test]
 fn grain_that_does_not_move_is_reset_instead_of_going_back() {
     for seed in seeds_or(6) {
         run_once(World::builder().without_database(), seed, async |world| {

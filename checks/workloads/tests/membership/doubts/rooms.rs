@@ -24,6 +24,8 @@ impl Room {
         self.visits
     }
 
+    pub fn touch(&mut self) {}
+
     pub fn visits(&self) -> u32 {
         self.visits
     }

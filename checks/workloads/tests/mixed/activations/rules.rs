@@ -134,8 +134,8 @@ fn lack_contact(history: &History, first: &Activation, second: &Activation) -> b
     history.may_have_second_cluster(&period) && (is_separated(first) || is_separated(second))
 }
 
-/// A member that has only stalled merges before it serves. It cannot learn of an activation that has ended by then, or
-/// whose member does not respond.
+/// A member that has only stalled merges before it serves. It cannot learn of an activation whose member has ended by
+/// then, or does not respond.
 fn serve_apart(history: &History, first: &Activation, second: &Activation) -> bool {
     let next_turn = first.turns.iter().find(|turn| **turn > second.began);
     let has_ended = history.is_forgotten_rival(second) && second.ended.as_ref() < next_turn;

@@ -55,21 +55,36 @@ impl History {
         self.faults_during(period).any(|fault| fault.action == Action::RefuseAll && Host::Member(fault.member) == host)
     }
 
-    /// Whether an activation has begun on such a host, while a member of the existing cluster ran its grain too.
+    /// Whether an activation has begun on such a host, while the existing cluster had its grain too.
     pub(crate) fn is_late_rival(&self, activation: &Activation) -> bool {
-        let Activation { process, began, .. } = *activation;
-        let mut earlier = self.activations.iter().filter(|it| it.began < began && it.process != process);
-        self.has_late_network(process.host, &(began..began)) && earlier.any(|it| it.overlaps(activation))
+        let began = activation.began;
+        let last = self.activations.iter().rfind(|it| it.grain == activation.grain && it.began < began);
+        // The state in transit may be given up before its grain starts.
+        let yields = activation.reason.as_deref() == Some("discarded") && last.is_some_and(Activation::has_moved);
+        self.has_late_network(activation.process.host, &(began..began))
+            && (yields || self.rivals_of(activation).next().is_some())
     }
 
-    /// Whether an activation has ended in a second cluster, while a stalled member kept an earlier one. A merge cannot
-    /// show that the grain has run there.
+    /// Whether a second cluster has ended with an activation, while a stalled member kept an earlier state. No process
+    /// then knows that the grain has run there.
     pub(crate) fn is_forgotten_rival(&self, activation: &Activation) -> bool {
-        let is_discarded = activation.reason.as_deref() == Some("discarded");
-        let Some(ended) = activation.ended.filter(|_| !activation.has_moved() && !is_discarded) else { return false };
-        let mut earlier = self.activations.iter().filter(|it| it.began < activation.began && it.overlaps(activation));
+        let process = activation.process;
+        let Some(end) = self.crash_of(process).or(self.shutdown_of(process).map(|it| it.start)) else { return false };
         !self.setup.has_database()
-            && earlier.any(|it| it.contains(ended) && self.may_be_evicted(it.process.host, &(activation.began..ended)))
+            && !self.passes_state_on(activation)
+            && self.rivals_of(activation).any(|rival| self.is_silent(rival.process, &(end..end)))
+    }
+
+    /// The earlier activations in other processes that still run, or whose state is in transit and arrives later.
+    fn rivals_of<'a>(&'a self, activation: &'a Activation) -> impl Iterator<Item = &'a Activation> {
+        let is_earlier = |it: &&Activation| it.grain == activation.grain && it.began < activation.began;
+        let is_in_transit = |it: &Activation| self.arrivals_from(it).any(|arrival| arrival.at > activation.began);
+        let earlier = self.activations.iter().filter(is_earlier).filter(|it| it.process != activation.process);
+        earlier.filter(move |it| it.overlaps(activation) || is_in_transit(it))
+    }
+
+    fn passes_state_on(&self, activation: &Activation) -> bool {
+        self.arrivals_from(activation).next().is_some()
     }
 
     /// Whether a member may have formed a second cluster, which only a merge ends.
@@ -139,11 +154,15 @@ impl History {
     }
 
     /// Whether faults separate a host from all other members at this moment. It does not matter which side they name.
+    /// A node that has started during a stall of the others knows none of them.
     pub(crate) fn is_isolated(&self, host: Host, at: Moment) -> bool {
         let moment = at..at;
         let others = self.processes_during(&moment).map(|process| process.host);
         let others = Vec::from_iter(others.filter(|other| ![host, Host::Client].contains(other)));
+        let all_stall =
+            || self.processes_during(&moment).all(|it| !others.contains(&it.host) || self.is_silent(it, &moment));
         self.is_partitioned(host, at)
+            || self.may_have_second_cluster(&moment) && all_stall()
             || !others.is_empty() && others.iter().all(|other| self.is_partitioned(*other, at))
     }
 

@@ -32,6 +32,12 @@ impl History {
         successions
     }
 
+    /// The runs of `on_activate` that have found the state of an activation.
+    pub(super) fn arrivals_from(&self, activation: &Activation) -> impl Iterator<Item = &Observed<Opened>> {
+        let number = self.stay(activation).map(|stay| stay.opened.number);
+        self.observed::<Opened>().filter(move |opened| number.is_some() && opened.found.opening == number)
+    }
+
     /// The hook precedes the start of the activation, unless it waits for work. `None` if it has never run.
     fn stay<'a>(&'a self, activation: &'a Activation) -> Option<Stay<'a>> {
         let Activation { grain, process, began, .. } = *activation;

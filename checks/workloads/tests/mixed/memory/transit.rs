@@ -40,7 +40,10 @@ pub(super) enum TransitCause {
 /// From the end of an activation until the next one has begun, or the run ends.
 pub(super) fn period_after(history: &History, activation: &Activation, ended: Moment) -> Range<Moment> {
     let mut later = history.activations.iter().filter(|it| it.grain == activation.grain && it.began > ended);
-    ended..later.find(|it| !it.turns.is_empty()).map_or(history.moment_at(Duration::MAX), |next| next.began)
+    ended
+        ..later
+            .find(|it| !it.turns.is_empty() && !history.is_late_rival(it))
+            .map_or(history.moment_at(Duration::MAX), |next| next.began)
 }
 
 pub(super) fn cause(history: &History, grain: Grain, transit: &Range<Moment>) -> Option<TransitCause> {

@@ -4,12 +4,27 @@ use core::cmp::Reverse;
 
 use super::bulk::Output;
 use super::*;
-use crate::placement::activations::internal::Precedence;
+use crate::placement::activations::internal::{ConfirmationDetails, EndedGrains, MergeReport, Precedence, Standing};
 
 const OTHER: MemberId = MemberId::new(2);
 
-const fn precedence(has_run: bool, members: u32, oldest: u128) -> Precedence {
-    Precedence { has_run, members, oldest: Reverse(MemberId::new(oldest)) }
+/// The oldest member has also formed the cluster: before that of the tested node if it is 0, and otherwise later.
+fn precedence(has_run: bool, members: u32, oldest: u128) -> Precedence {
+    let formed_at = ActivationEpoch::new(if oldest == 0 { 1 } else { u64::MAX / 2 });
+    Precedence { has_run, members, formed_at: Reverse(formed_at), oldest: Reverse(MemberId::new(oldest)) }
+}
+
+fn restart(version: u64, has_stalled: bool) -> InternalInput {
+    let version = TopologyVersion::new(version);
+    InternalInput::RestartHandover(MergeStart { version, has_stalled, awaits_successor: false, trusts_peers: true })
+}
+
+fn report(precedence: Precedence, ended: EndedGrains) -> MergeReport {
+    MergeReport { standing: Standing { precedence, awaits_successor: false, next_activation: 10 }, ended }
+}
+
+fn ended(grain: &ClusterIdentity) -> EndedGrains {
+    EndedGrains { hashes: [grain.stable_hash()].into(), has_overflowed: false }
 }
 
 impl DirectoryNode {
@@ -21,7 +36,7 @@ impl DirectoryNode {
         let mut node = Self::alone();
         node.runs(1, &first);
         node.runs(2, &grains.next().unwrap());
-        node.output(InternalInput::RestartHandover { version: TopologyVersion::new(2), has_stalled });
+        node.output(restart(2, has_stalled));
         node.topology(2, members.iter().copied());
         (node, first)
     }
@@ -29,9 +44,18 @@ impl DirectoryNode {
     /// A member confirms that it runs a grain.
     fn hears_of(&mut self, grain: &ClusterIdentity, member: MemberId, precedence: Precedence) -> Output {
         let running = vec![(grain.stable_hash(), activation(9))];
+        self.gets_report(member, running, report(precedence, EndedGrains::default()))
+    }
+
+    fn gets_report(&mut self, member: MemberId, running: Vec<(u64, ActivationId)>, report: MergeReport) -> Output {
         let confirmation =
             Confirmation { topology: self.activations.topology(), running, clock: self.activations.clock() };
-        self.output(InternalInput::ConfirmedAfterMerge(member, confirmation, precedence))
+        let details = ConfirmationDetails { formed_at: report.standing.precedence.formed_at.0, merge: Some(report) };
+        self.output(InternalInput::Confirmed(member, confirmation, details))
+    }
+
+    fn own_report(&self) -> MergeReport {
+        self.activations.confirmation_details().merge.unwrap()
     }
 }
 
@@ -102,12 +126,99 @@ fn grain_that_drains_is_discarded_too() {
 }
 
 #[test]
-fn end_of_a_later_activation_discards_the_own_one() {
-    let mut node = DirectoryNode::alone();
-    node.runs(1, &alice());
-    let mut ends = |epoch| node.output(InternalInput::EndedDuringStall(vec![(alice(), epoch)])).effects;
-    assert_eq!(ends(ActivationEpoch::default()), []);
-    assert_eq!(ends(ActivationEpoch::new(u64::MAX)), [Effect::Drain(activation(1), DeactivationReason::Discarded)]);
+fn cluster_keeps_its_age_when_its_members_are_replaced() {
+    let (mut node, grain) = DirectoryNode::merging(false, &[0, 1]);
+    let with_older_member = Precedence { oldest: Reverse(MemberId::new(0)), ..precedence(true, 1, 2) };
+    let output = node.hears_of(&grain, MemberId::new(0), with_older_member);
+    assert_eq!((output.effects, output.internal), (vec![], vec![discard_request(MemberId::new(0))]));
+}
+
+#[test]
+fn member_adopts_the_age_of_the_older_cluster() {
+    let (mut node, grain) = DirectoryNode::merging(false, &[1, 2]);
+    let own = node.own_report().standing;
+    node.hears_of(&grain, OTHER, precedence(true, 1, 0));
+    assert_eq!(node.activations.confirmation_details().formed_at, ActivationEpoch::new(1));
+    assert_eq!(node.own_report().standing, own);
+}
+
+#[test]
+fn end_in_the_other_cluster_outdates_only_a_stalled_state() {
+    for (has_stalled, other_has_run, is_outdated) in [(true, true, true), (true, false, false), (false, true, false)] {
+        let (mut node, grain) = DirectoryNode::merging(has_stalled, &[1, 2]);
+        let report = report(precedence(other_has_run, 1, 2), ended(&grain));
+        let effects = node.gets_report(OTHER, Vec::new(), report).effects;
+        assert_eq!(effects, Vec::from_iter(is_outdated.then(own_discard)), "{has_stalled}, {other_has_run}");
+    }
+}
+
+#[test]
+fn own_end_outdates_the_state_of_a_stalled_member() {
+    let (mut node, grain) = DirectoryNode::merging(false, &[1, 2]);
+    node.ended(1, DeactivationReason::Idle);
+    assert_eq!(node.hears_of(&grain, OTHER, precedence(false, 2, 2)).internal[0], discard_request(OTHER));
+}
+
+#[test]
+fn end_that_overtakes_its_listing_outdates_a_stalled_state() {
+    let (mut node, grain) = DirectoryNode::merging(true, &[1, 2]);
+    node.does(Input::EndedElsewhere(OTHER, grain.stable_hash(), activation(9), node.activations.clock()));
+    assert_eq!(node.hears_of(&grain, OTHER, precedence(true, 1, 2)).effects, [own_discard()]);
+}
+
+#[test]
+fn activation_that_loses_a_merge_outdates_no_other() {
+    let (mut node, grain) = DirectoryNode::merging(false, &[1, 2]);
+    node.hears_of(&grain, OTHER, precedence(true, 2, 2));
+    node.ended(1, DeactivationReason::Discarded);
+    assert_eq!(node.own_report().ended, EndedGrains::default());
+}
+
+#[test]
+fn activation_that_began_after_the_merge_remains() {
+    let (mut node, grain) = DirectoryNode::merging(false, &[1, 2]);
+    node.ended(1, DeactivationReason::Idle);
+    let running = vec![(grain.stable_hash(), activation(10))];
+    let output = node.gets_report(OTHER, running, report(precedence(false, 2, 2), EndedGrains::default()));
+    assert_eq!(output, Output::default());
+}
+
+#[test]
+fn too_many_ends_stand_for_all_grains() {
+    let mut ended = EndedGrains::default();
+    for hash in 1..=EndedGrains::CAPACITY as u64 {
+        ended.insert(hash);
+    }
+    assert!(ended.may_contain(1) && !ended.may_contain(0));
+    ended.insert(u64::MAX);
+    assert!(ended.may_contain(0) && ended.hashes.is_empty());
+}
+
+#[test]
+fn merge_waits_only_for_the_other_cluster() {
+    let grain = owned_by(1, [1, 2, 3]);
+    let mut node = DirectoryNode::new();
+    node.topology(1, [1, 2]);
+    node.confirmed(2, &[]);
+    node.output(restart(2, false));
+    node.topology(2, [1, 2, 3]);
+    assert_eq!(node.asked(1, &grain), []);
+    assert_eq!(node.confirmed(3, &[]), [spawn(1, &grain)]);
+}
+
+#[test]
+fn merge_waits_for_a_former_peer_that_leaves() {
+    let mut node = DirectoryNode::new();
+    node.topology(1, [1, 2]);
+    node.confirmed(2, &[]);
+    node.output(restart(2, false));
+    let [staying, leaving] = [vec![1, 3], vec![2]].map(|ids| rendezvous(2, ids).topology().members().to_vec());
+    let topology = Topology::new(TopologyVersion::new(2), staying, Vec::new()).with_leaving(leaving);
+    node.does(Input::TopologyChanged(Arc::new(Rendezvous::new(Arc::new(topology)))));
+    node.confirmed(3, &[]);
+    assert!(!node.activations.serves());
+    node.confirmed(2, &[]);
+    assert!(node.activations.serves());
 }
 
 #[test]
