@@ -263,7 +263,7 @@ pub struct ConfirmationExtension {
     /// When the sender's cluster was formed, as an activation epoch. The maximum value says that it does not know yet.
     #[prost(uint64, tag = "103")]
     pub formed_at: u64,
-    /// The other fields describe the sender's last merge, if it is recent.
+    /// The sender had started no turn since a stall.
     #[prost(bool, tag = "100")]
     pub has_stalled: bool,
     /// The size of its cluster before that merge.

@@ -195,7 +195,7 @@ pub(crate) trait Activator: Send + Sync {
     /// Discards grains, because another cluster may have run them. None of them starts a turn after this returns.
     fn discard(&self, node: &Arc<Node>, scope: DiscardScope);
 
-    /// Activates no grain until all members have confirmed the topology of this version.
+    /// Activates no grain until the awaited members have confirmed the merged topology.
     fn restart_handover(&self, node: &Arc<Node>, start: MergeStart);
 
     /// Stops all grains and prevents new activations.

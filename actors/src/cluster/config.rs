@@ -346,8 +346,9 @@ impl ClusterConfigBuilder {
     /// rollouts and scale-outs.
     ///
     /// The member hosts a kind at once if no other member does, or when the last one shuts down or fails. The first
-    /// member of a cluster therefore has no warm-up. Neither have the members that start together with it, a client, or
-    /// a member that rejoins. A seed that reaches none of its other seeds delays only its singletons, for at most 30 s.
+    /// member of a cluster therefore has no warm-up. Neither have the members that were already starting when it formed
+    /// the cluster, a client, or a member that rejoins. A seed that reaches none of its other seeds delays only its
+    /// singletons, for at most 30 s.
     #[doc(alias("crash loop", "slow start"))]
     pub const fn warm_up(mut self, duration: Duration) -> Self {
         self.config.settings.warm_up = duration;

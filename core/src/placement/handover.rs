@@ -15,8 +15,8 @@
 //! 4. A member that has left or was declared dead runs nothing, and is not asked.
 //! 5. When two clusters merge, their members start again at rule 1. A grain that only one of them has run thus moves as
 //!    in a join, and `activations/merge.rs` decides about the others. With a storage backend, they also discard their
-//!    activations. A new activation then loads its state after the last write of the other cluster. Without one, a
-//!    member waits only for the other cluster: what it owns after the merge, it has owned in its own cluster before.
+//!    activations. A new activation then loads its state after the last write of the other cluster. A member that
+//!    trusts its peers waits only for the other cluster. In its own, it already owned each grain that it owns now.
 //!
 //! # Why two members never run the same identity
 //! Two serving members know each other. Any member that has confirmed the first one's topology knows the first one. It
@@ -198,7 +198,7 @@ impl Handover {
         self.update_serving();
     }
 
-    fn end_exemptions(&mut self) {
+    pub(super) fn end_exemptions(&mut self) {
         for peer in self.peers.values_mut() {
             peer.is_exempt = false;
         }

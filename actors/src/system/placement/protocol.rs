@@ -37,7 +37,7 @@ impl From<MergeReport> for ConfirmationExtension {
     fn from(MergeReport { standing, ended }: MergeReport) -> Self {
         let Standing { precedence, awaits_successor, next_activation } = standing;
         Self {
-            has_stalled: !precedence.has_run,
+            has_stalled: !precedence.is_current,
             former_members: precedence.members,
             oldest_former_member: Bytes::copy_from_slice(&precedence.oldest.0.to_bytes()),
             former_formed_at: precedence.formed_at.0.get(),
@@ -53,7 +53,7 @@ impl From<MergeReport> for ConfirmationExtension {
 impl ConfirmationExtension {
     fn into_report(self) -> Option<MergeReport> {
         let precedence = Precedence {
-            has_run: !self.has_stalled,
+            is_current: !self.has_stalled,
             members: self.former_members,
             formed_at: Reverse(ActivationEpoch::new(self.former_formed_at)),
             oldest: Reverse(MemberId::try_from(&*self.oldest_former_member).ok()?),

@@ -106,10 +106,11 @@ fn late_member_replaces_no_state(history: &History) -> Verdict {
         let discarded = existing.find(|it| it.began < period.end && it.reason.as_deref() == Some("discarded"));
         ensure!(discarded.is_none(), "{rival:?} replaces {discarded:?}");
 
-        // The existing activation may also end by itself before the merge.
+        // The existing activation may also end before the merge, and a request can end a state in transit.
         let others = history.activations.iter().filter(|it| it.grain == rival.grain && it.process != rival.process);
         let has_ended_earlier =
-            others.filter(|it| it.ended.is_some_and(|at| period.contains(&at))).any(|it| !it.has_moved());
+            others.filter(|it| it.ended.is_some_and(|at| period.contains(&at))).any(|it| !it.has_moved())
+                || history.is_deactivation_requested(rival.grain, &period);
         for execution in history.executions_in(rival) {
             let sent = history.observed::<Sent>().find(|sent| sent.change == execution.change.id).unwrap();
             ensure!(sent.process == Some(rival.process) || has_ended_earlier, "{rival:?} answers {sent:?}");

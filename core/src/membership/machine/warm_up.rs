@@ -67,8 +67,8 @@ impl Membership {
 
     /// Reports that the next input is the founder's acceptance of a request that was sent at this time.
     #[doc(hidden)]
-    pub fn note_founder(&mut self, founder: MemberId, cluster_age: Duration, sent_at: Timestamp) {
-        let has_started_before = sent_at.since_origin() > cluster_age || self.warm_up.has_read_roster_before(founder);
+    pub fn note_founder(&mut self, founder: MemberId, cluster_age: Duration, asked_at: Timestamp) {
+        let has_started_before = asked_at.since_origin() > cluster_age || self.warm_up.has_read_roster_before(founder);
         if has_started_before {
             self.warm_up.duration = Duration::ZERO;
             self.cx.timers.cancel(Task::WarmUp);

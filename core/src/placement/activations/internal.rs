@@ -69,7 +69,7 @@ pub enum InternalInput {
         /// The kinds whose activations may hold outdated state.
         kinds: Vec<KindName>,
     },
-    /// Two clusters have merged. Nothing is activated until the members have confirmed their common topology.
+    /// Two clusters have merged. Nothing is activated until the [awaited](MergeStart::trusts_peers) members confirm.
     RestartHandover(MergeStart),
     /// Like [`Input::Confirmed`], with what that type lacks.
     Confirmed(MemberId, Confirmation, ConfirmationDetails),
@@ -90,13 +90,13 @@ pub enum InternalInput {
 /// The situation of this node when it learns of a merge.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MergeStart {
-    /// That of the first topology with both clusters.
+    /// The version of the first topology with both clusters.
     pub version: TopologyVersion,
-    /// It has started no turn since a stall.
+    /// This node has started no turn since a stall.
     pub has_stalled: bool,
-    /// It is shutting down as the last host, and its parcels wait for a new one.
+    /// This node is in a shutdown in which the parcels of a last host wait for a new one.
     pub awaits_successor: bool,
-    /// The members that it has known so far were in its cluster all along, so it need not wait for them.
+    /// The members that this node has known so far were in its cluster all along, so it need not wait for them.
     pub trusts_peers: bool,
 }
 
@@ -114,19 +114,25 @@ pub struct ConfirmationDetails {
 pub struct MergeReport {
     /// It does not change during the merge.
     pub standing: Standing,
-    /// Those of its cluster, as far as it has seen them.
+    /// The grains that the member has seen end in its cluster.
     pub ended: EndedGrains,
 }
 
 /// How the states of a member compare with those of another cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Standing {
-    /// That of its states.
+    /// The precedence of the member's states.
     pub precedence: Precedence,
-    /// See [`MergeStart::awaits_successor`].
+    /// The member's parcels wait for a successor, because its cluster has no other host.
     pub awaits_successor: bool,
     /// Its slots with this id or a higher one have begun after the merge.
     pub next_activation: u64,
+}
+
+impl Standing {
+    pub(super) const fn is_out_of_service(self) -> bool {
+        !self.precedence.is_current || self.awaits_successor
+    }
 }
 
 /// The grains of which an activation has ended.
@@ -139,14 +145,8 @@ pub struct EndedGrains {
 }
 
 impl EndedGrains {
-    /// It adds at most 32 KiB to a confirmation.
+    /// This many hashes add 32 KiB to a confirmation.
     pub(super) const CAPACITY: usize = 4_096;
-
-    pub(super) fn insert(&mut self, hash: u64) {
-        if !self.has_overflowed && self.hashes.insert(hash) && self.hashes.len() > Self::CAPACITY {
-            *self = Self { hashes: BTreeSet::new(), has_overflowed: true };
-        }
-    }
 
     pub(super) fn may_contain(&self, hash: u64) -> bool {
         self.has_overflowed || self.hashes.contains(&hash)
@@ -156,8 +156,8 @@ impl EndedGrains {
 /// Whose state remains if clusters that have merged have the same grain. The fields are compared in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Precedence {
-    /// The member has not stalled while the other cluster ran. Otherwise its state is the older one.
-    pub has_run: bool,
+    /// False if the member has just stalled, because its states are then the older ones.
+    pub is_current: bool,
     /// The size of its cluster before the merge. A pod that has briefly run alone thus resets no grain.
     pub members: u32,
     /// When that cluster was formed. Its members may all have been replaced since.

@@ -1,4 +1,4 @@
-//! Decides which state remains if clusters that have merged have the same grain. No other grain is affected.
+//! Decides which state remains if clusters that have merged have the same grain.
 //!
 //! Each member sends a [`MergeReport`] with its confirmations. The holder with the highest [`Precedence`] keeps its
 //! state, and the holders in other clusters lose theirs. A confirmation lists the grains for which its receiver
@@ -31,13 +31,13 @@ use crate::topology::Topology;
 
 /// Version 0.1.5 reports none. During an upgrade, its members are the existing cluster.
 const OF_OLDER_VERSION: Precedence = Precedence {
-    has_run: true,
+    is_current: true,
     members: u32::MAX,
     formed_at: Reverse(ActivationEpoch::new(0)),
     oldest: Reverse(MemberId::new(0)),
 };
 
-/// How long a member still reports its precedence after its own handover, for the members that finish later.
+/// How long a member still sends its report after its own handover, for the members that finish later.
 const REPORT_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
@@ -46,6 +46,7 @@ pub(super) struct Merges {
     /// That of this node in a pending or recent merge.
     standing: Option<Standing>,
     finished_at: Timestamp,
+    /// The grains that this node has seen end in its cluster. A merge does not clear it.
     ended: EndedGrains,
     /// The slots of other members that have lost a merge. They may have a parcel by the time they are discarded.
     outdated: BTreeSet<Holder>,
@@ -54,7 +55,7 @@ pub(super) struct Merges {
 /// A merge whose handover has not finished.
 #[derive(Debug)]
 struct Merge {
-    /// That of the first topology with both clusters.
+    /// The version of the first topology with both clusters.
     version: TopologyVersion,
     /// The latest one of each other member.
     reports: BTreeMap<MemberId, MergeReport>,
@@ -65,6 +66,17 @@ struct Merge {
 type Holder = (MemberId, ActivationId);
 
 impl Merges {
+    /// A merge may move any number of grains, and those ends must not stand for all grains.
+    fn note_end(&mut self, hash: u64) {
+        if self.ended.has_overflowed {
+            return;
+        }
+        self.ended.hashes.insert(hash);
+        if self.standing.is_none() && self.ended.hashes.len() > EndedGrains::CAPACITY {
+            self.ended = EndedGrains { hashes: BTreeSet::new(), has_overflowed: true };
+        }
+    }
+
     pub(super) fn is_outdated(&self, holder: MemberId, activation: ActivationId) -> bool {
         self.outdated.contains(&(holder, activation))
     }
@@ -88,14 +100,14 @@ impl Activations {
     /// An activation that has lost a merge outdates no other state.
     pub(super) fn note_own_end(&mut self, slot: &Slot) {
         if slot.has_started() && !is_discarded(slot) && !self.local.contains(&slot.identity.kind) {
-            self.merges.ended.insert(slot.hash);
+            self.merges.note_end(slot.hash);
         }
     }
 
     /// During a join or a merge, the announcement may come from another cluster.
     pub(super) fn note_end_elsewhere(&mut self, hash: u64) {
         if self.handover.serves() && self.merges.standing.is_none() {
-            self.merges.ended.insert(hash);
+            self.merges.note_end(hash);
         }
     }
 
@@ -106,13 +118,15 @@ impl Activations {
         }
         let former = self.rendezvous.topology();
         let precedence = Precedence {
-            has_run: !start.has_stalled,
+            is_current: !start.has_stalled,
             members: u32::try_from(all_members(former).count()).unwrap_or(u32::MAX),
             formed_at: Reverse(self.handover.clock.formed_at()),
             oldest: Reverse(all_members(former).min().unwrap_or(self.me)),
         };
-        let next_activation = self.next.get();
-        self.merges.standing = Some(Standing { precedence, awaits_successor: start.awaits_successor, next_activation });
+        // A last host stays up while it waits. Any other member leaves, and hands its grains over at once.
+        let is_last_host = former.member(self.me).is_some() || former.members().is_empty();
+        let awaits_successor = start.awaits_successor && is_last_host;
+        self.merges.standing = Some(Standing { precedence, awaits_successor, next_activation: self.next.get() });
         self.merges.pending = Some(Merge::new(start.version));
     }
 
@@ -127,9 +141,13 @@ impl Activations {
             self.merges.pending.get_or_insert(Merge::new(self.rendezvous.topology().version()));
         }
         let Some(merge) = &mut self.merges.pending else { return };
-        if self.merges.standing.is_some_and(|own| !own.precedence.has_run) {
+        if self.merges.standing.is_some_and(|own| !own.precedence.is_current) {
             // The handover omits a listed grain whose end has overtaken the confirmation.
             report.ended.hashes.extend(confirmation.running.iter().map(|(hash, _)| *hash));
+        }
+        if report.standing.is_out_of_service() {
+            // Only a peer may know that one of those grains has ended in this cluster.
+            self.handover.end_exemptions();
         }
         merge.has_news |= merge.reports.insert(member, report).is_none();
     }
@@ -169,6 +187,7 @@ impl Activations {
 
         let mut losers = BTreeMap::<_, Vec<_>>::new();
         for (hash, mut holders) in self.holders() {
+            // A holder without a report counts only after the handover, as a member of version 0.1.5.
             holders.retain(|holder| reports.predates_merge(*holder).unwrap_or_else(|| self.handover.serves()));
             let has_ended = |member| rivals.get(&member).is_some_and(|all| all.iter().any(|it| it.may_contain(hash)));
             let mut lost: Vec<_> = holders.extract_if(.., |(member, _)| has_ended(*member)).collect();
@@ -207,7 +226,7 @@ impl Activations {
         for (hash, holder) in self.handover.listings() {
             holders.entry(hash).or_default().push(holder);
         }
-        let was_out = self.merges.standing.is_some_and(|own| !own.precedence.has_run || own.awaits_successor);
+        let was_out = self.merges.standing.is_some_and(Standing::is_out_of_service);
         for slot in self.table.iter().filter(|slot| !is_discarded(slot)) {
             if holders.contains_key(&slot.hash) || was_out && !self.local.contains(&slot.identity.kind) {
                 holders.entry(slot.hash).or_default().push((self.me, slot.activation));
@@ -241,9 +260,10 @@ impl Reports<'_> {
     fn ends_that_outdate(&self, holder: MemberId) -> Vec<&EndedGrains> {
         let own = self.precedence(holder);
         let has_waited = self.0.get(&holder).is_some_and(|(standing, _)| standing.awaits_successor);
-        // A member that has stalled may have missed that the oldest member of its cluster has left.
-        let has_missed = |other: Precedence| has_waited || !own.has_run && other.formed_at != own.formed_at;
-        let is_rival = |other: Precedence| other.has_run && other.oldest != own.oldest && has_missed(other);
+        // A member that has stalled may have missed that the oldest member of its cluster has left. So only another
+        // time of formation proves that a member is in another cluster.
+        let has_missed = |other: Precedence| has_waited || !own.is_current && other.formed_at != own.formed_at;
+        let is_rival = |other: Precedence| other.is_current && other.oldest != own.oldest && has_missed(other);
         self.0.values().filter(|(other, _)| is_rival(other.precedence)).map(|(_, ended)| *ended).collect()
     }
 }

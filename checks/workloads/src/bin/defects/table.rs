@@ -514,7 +514,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "OlderStateRemains",
         rule: "replaced_activation_starts_no_turn",
         file: "core/src/placement/activations/merge.rs",
-        text: "has_run: !start.has_stalled",
+        text: "is_current: !start.has_stalled",
         replacement: "$0 || $ON",
     },
     // A member accepts any cluster that has had its address.

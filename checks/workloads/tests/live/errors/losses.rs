@@ -2,9 +2,11 @@
 
 use std::num::NonZeroUsize;
 
+use gristmill_testkit::internal::{Action, Fault};
+
 use super::trait_grains::{notify, worker};
 use super::*;
-use crate::harness::MINUTE;
+use crate::harness::{MINUTE, run_with};
 
 #[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
 struct Canvas {
@@ -27,6 +29,32 @@ fn memory_that_cannot_move_is_a_problem() {
         sleep(2 * SECOND).await;
         assert_eq!(problem(world, "moved_state_lost").await["text"], "has dropped the memory of 1 moving grain");
     });
+}
+
+#[test]
+fn merge_is_a_problem_only_if_it_costs_a_state() {
+    for overlaps in [false, true] {
+        run_with(
+            || World::builder().without_database(),
+            async |world| {
+                let context = world.start(2, [Kind::of::<Canvas>()]).await;
+                CanvasClient::new(&context, "a").fill(1).await.unwrap();
+                world.inject(Fault::new(Action::LateNetwork, 0, 6 * SECOND));
+                sleep(5 * SECOND).await;
+                let name = if overlaps { "a" } else { "b" };
+                let fill = async move |context| CanvasClient::new(&context, name).fill(2).await;
+                world.spawn_on(2, fill).await.unwrap().unwrap();
+
+                sleep(4 * SECOND).await;
+                if overlaps {
+                    let problem = problem(world, "moved_state_lost").await;
+                    assert_eq!(problem["text"], "has dropped the memory of 1 moving grain");
+                } else {
+                    assert_healthy(world).await;
+                }
+            },
+        );
+    }
 }
 
 #[test]

@@ -59,8 +59,10 @@ impl History {
     pub(crate) fn is_late_rival(&self, activation: &Activation) -> bool {
         let began = activation.began;
         let last = self.activations.iter().rfind(|it| it.grain == activation.grain && it.began < began);
-        // The state in transit may be given up before its grain starts.
-        let yields = activation.reason.as_deref() == Some("discarded") && last.is_some_and(Activation::has_moved);
+        // The state in transit may be given up before its grain starts. The late state then only has to be lost too.
+        let is_lost = |it: &Activation| it.has_moved() && !self.passes_state_on(it);
+        let yields =
+            last.is_some_and(is_lost) && (is_lost(activation) || activation.reason.as_deref() == Some("discarded"));
         self.has_late_network(activation.process.host, &(began..began))
             && (yields || self.rivals_of(activation).next().is_some())
     }

@@ -9,9 +9,9 @@ use crate::placement::activations::internal::{ConfirmationDetails, EndedGrains, 
 const OTHER: MemberId = MemberId::new(2);
 
 /// The oldest member has also formed the cluster: before that of the tested node if it is 0, and otherwise later.
-fn precedence(has_run: bool, members: u32, oldest: u128) -> Precedence {
+fn precedence(is_current: bool, members: u32, oldest: u128) -> Precedence {
     let formed_at = ActivationEpoch::new(if oldest == 0 { 1 } else { u64::MAX / 2 });
-    Precedence { has_run, members, formed_at: Reverse(formed_at), oldest: Reverse(MemberId::new(oldest)) }
+    Precedence { is_current, members, formed_at: Reverse(formed_at), oldest: Reverse(MemberId::new(oldest)) }
 }
 
 fn restart(version: u64, has_stalled: bool) -> InternalInput {
@@ -144,11 +144,12 @@ fn member_adopts_the_age_of_the_older_cluster() {
 
 #[test]
 fn end_in_the_other_cluster_outdates_only_a_stalled_state() {
-    for (has_stalled, other_has_run, is_outdated) in [(true, true, true), (true, false, false), (false, true, false)] {
+    for (has_stalled, other_is_current, is_outdated) in [(true, true, true), (true, false, false), (false, true, false)]
+    {
         let (mut node, grain) = DirectoryNode::merging(has_stalled, &[1, 2]);
-        let report = report(precedence(other_has_run, 1, 2), ended(&grain));
+        let report = report(precedence(other_is_current, 1, 2), ended(&grain));
         let effects = node.gets_report(OTHER, Vec::new(), report).effects;
-        assert_eq!(effects, Vec::from_iter(is_outdated.then(own_discard)), "{has_stalled}, {other_has_run}");
+        assert_eq!(effects, Vec::from_iter(is_outdated.then(own_discard)), "{has_stalled}, {other_is_current}");
     }
 }
 
@@ -184,26 +185,36 @@ fn activation_that_began_after_the_merge_remains() {
 }
 
 #[test]
-fn too_many_ends_stand_for_all_grains() {
-    let mut ended = EndedGrains::default();
-    for hash in 1..=EndedGrains::CAPACITY as u64 {
-        ended.insert(hash);
+fn too_many_ends_before_a_merge_stand_for_all_grains() {
+    let capacity = EndedGrains::CAPACITY as u64;
+    for (before, during, has_overflowed) in [(capacity, 0, false), (capacity + 1, 0, true), (capacity, 1, false)] {
+        let mut node = DirectoryNode::alone();
+        node.runs(1, &alice());
+        for hash in 0..before {
+            node.does(Input::EndedElsewhere(OTHER, hash, activation(9), node.activations.clock()));
+        }
+        node.output(restart(2, false));
+        for _ in 0..during {
+            node.ended(1, DeactivationReason::Idle);
+        }
+        let ended = node.own_report().ended;
+        assert_eq!(ended.may_contain(u64::MAX), has_overflowed);
+        assert_eq!(ended.may_contain(alice().stable_hash()), has_overflowed || during > 0);
     }
-    assert!(ended.may_contain(1) && !ended.may_contain(0));
-    ended.insert(u64::MAX);
-    assert!(ended.may_contain(0) && ended.hashes.is_empty());
 }
 
 #[test]
-fn merge_waits_only_for_the_other_cluster() {
-    let grain = owned_by(1, [1, 2, 3]);
-    let mut node = DirectoryNode::new();
-    node.topology(1, [1, 2]);
-    node.confirmed(2, &[]);
-    node.output(restart(2, false));
-    node.topology(2, [1, 2, 3]);
-    assert_eq!(node.asked(1, &grain), []);
-    assert_eq!(node.confirmed(3, &[]), [spawn(1, &grain)]);
+fn merge_waits_for_own_members_only_beside_a_stalled_one() {
+    for is_current in [true, false] {
+        let mut node = DirectoryNode::new();
+        node.topology(1, [1, 2]);
+        node.confirmed(2, &[]);
+        node.output(restart(2, false));
+        node.topology(2, [1, 2, 3]);
+        assert!(!node.activations.serves());
+        node.gets_report(MemberId::new(3), Vec::new(), report(precedence(is_current, 1, 3), EndedGrains::default()));
+        assert_eq!(node.activations.serves(), is_current);
+    }
 }
 
 #[test]
