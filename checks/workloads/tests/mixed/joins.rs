@@ -111,6 +111,7 @@ fn late_member_replaces_no_state(history: &History) -> Verdict {
         let has_ended_earlier =
             others.filter(|it| it.ended.is_some_and(|at| period.contains(&at))).any(|it| !it.has_moved())
                 || history.is_deactivation_requested(rival.grain, &period);
+        ensure!(!history.passes_state_on(rival) || has_ended_earlier, "the state of {rival:?} remains");
         for execution in history.executions_in(rival) {
             let sent = history.observed::<Sent>().find(|sent| sent.change == execution.change.id).unwrap();
             ensure!(sent.process == Some(rival.process) || has_ended_earlier, "{rival:?} answers {sent:?}");

@@ -135,13 +135,15 @@ fn lack_contact(history: &History, first: &Activation, second: &Activation) -> b
 }
 
 /// A member that has only stalled merges before it serves. It cannot learn of an activation whose member has ended by
-/// then, or does not respond.
+/// then, or does not respond. A node that has stalled in its join has no older state, and does not wait.
 fn serve_apart(history: &History, first: &Activation, second: &Activation) -> bool {
     let next_turn = first.turns.iter().find(|turn| **turn > second.began);
     let has_ended = history.is_forgotten_rival(second) && second.ended.as_ref() < next_turn;
     let is_split = history.may_be_split([first.process.host, second.process.host], &(second.began..second.began));
     let is_silent = next_turn.is_some_and(|turn| history.is_silent(second.process, &(second.began..*turn)));
-    lack_contact(history, first, second) && (is_split || has_ended || is_silent)
+    let has_just_formed = history.member_of(second.process, first.began) != second.member
+        && history.stall_before(second.process.host, second.began).is_some();
+    lack_contact(history, first, second) && (is_split || has_ended || is_silent || has_just_formed)
 }
 
 /// A member that reaches neither the others nor the database cannot notice that a new node forms a second cluster.

@@ -72,21 +72,30 @@ impl History {
     pub(crate) fn is_forgotten_rival(&self, activation: &Activation) -> bool {
         let process = activation.process;
         let Some(end) = self.crash_of(process).or(self.shutdown_of(process).map(|it| it.start)) else { return false };
+        let last_chance = self.moment_at(end.time.saturating_sub(SETTLING_TIME))..end;
         !self.setup.has_database()
             && !self.passes_state_on(activation)
-            && self.rivals_of(activation).any(|rival| self.is_silent(rival.process, &(end..end)))
+            && self.rivals_of(activation).any(|rival| self.is_silent(rival.process, &last_chance))
     }
 
     /// The earlier activations in other processes that still run, or whose state is in transit and arrives later.
     fn rivals_of<'a>(&'a self, activation: &'a Activation) -> impl Iterator<Item = &'a Activation> {
         let is_earlier = |it: &&Activation| it.grain == activation.grain && it.began < activation.began;
-        let is_in_transit = |it: &Activation| self.arrivals_from(it).any(|arrival| arrival.at > activation.began);
+        let start = self.start_of(activation);
+        let is_in_transit = move |it: &Activation| self.arrivals_from(it).any(|arrival| arrival.at > start);
         let earlier = self.activations.iter().filter(is_earlier).filter(|it| it.process != activation.process);
         earlier.filter(move |it| it.overlaps(activation) || is_in_transit(it))
     }
 
-    fn passes_state_on(&self, activation: &Activation) -> bool {
+    pub(crate) fn passes_state_on(&self, activation: &Activation) -> bool {
         self.arrivals_from(activation).next().is_some()
+    }
+
+    /// When a host has recently stalled. Without a database, it starts no hook until a second after that.
+    pub(crate) fn stall_before(&self, host: Host, at: Moment) -> Option<Moment> {
+        let mut stalls = self.faults().filter(|it| it.action == Action::Stall && Host::Member(it.member) == host);
+        let is_recent = |it: &Observed<Fault>| it.at < at && at.time < it.at.time + it.duration + 2 * SETTLING_TIME;
+        stalls.find(is_recent).filter(|_| !self.setup.has_database()).map(|stall| stall.at)
     }
 
     /// Whether a member may have formed a second cluster, which only a merge ends.

@@ -3,7 +3,7 @@
 use super::{Activation, History};
 use crate::change::Grain;
 use crate::grains::movable::Opened;
-use crate::recorder::Observed;
+use crate::recorder::{Moment, Observed};
 
 /// An activation with its run of `on_activate`.
 #[derive(Debug, Clone, Copy)]
@@ -30,6 +30,11 @@ impl History {
             successions.extend(stays.windows(2).map(|pair| Succession { old: pair[0], new: pair[1] }));
         }
         successions
+    }
+
+    /// When an activation has run `on_activate`, if that was before it began.
+    pub(crate) fn start_of(&self, activation: &Activation) -> Moment {
+        self.stay(activation).map_or(activation.began, |stay| stay.opened.at.min(activation.began))
     }
 
     /// The runs of `on_activate` that have found the state of an activation.

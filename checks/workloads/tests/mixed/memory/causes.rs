@@ -75,6 +75,9 @@ pub(super) fn cause(history: &History, activation: &Activation) -> Option<Cause>
         Some("panicked") if activation.grain == Grain::Lobby && end.has_planned_panic() => Cause::Panic,
         _ if is_relay && activation.has_moved() => Cause::Move,
         _ if end.is_evicted() => Cause::Eviction,
+        _ if is_movable && (activation.has_moved() || activation.is_cut_off()) && end.loses_a_merge() => {
+            Cause::InTransit(TransitCause::Merge)
+        }
         _ if end.has_rival() => Cause::Replaced,
         Some("discarded") if end.loses_a_merge() => Cause::Replaced,
         _ if is_movable && activation.has_moved() => return end.cause_in_transit(),
@@ -149,7 +152,8 @@ impl End<'_> {
     fn loses_a_merge(&self) -> bool {
         let Activation { grain, process, began, .. } = *self.activation;
         let mut others = self.history.activations.iter().filter(|it| it.grain == grain && it.process != process);
-        let has_rival = others.any(|it| it.began < self.life.end && it.ended.is_none_or(|ended| ended > began));
+        let has_rival =
+            others.any(|it| self.history.start_of(it) < self.life.end && it.ended.is_none_or(|ended| ended > began));
         let may_lose = self.history.may_be_evicted(process.host, &self.life)
             || self.history.has_late_network(process.host, &self.life);
         has_rival && may_lose && self.history.may_have_second_cluster(&self.life)
@@ -196,6 +200,7 @@ impl End<'_> {
         let last_hook = hooks.rfind(|hook| self.activation.ended.is_some_and(|ended| hook.at < ended));
         let start = last_hook.map_or(self.life.start, |hook| hook.at.min(self.life.start));
         let start = self.arrival().map_or(start, |arrival| arrival.min(start));
+        let start = self.history.stall_before(process.host, start).unwrap_or(start);
         self.history.is_deactivation_requested(grain, &(start..self.life.end))
     }
 

@@ -7,7 +7,7 @@ use gristmill::monitoring::MetricsSnapshot;
 use gristmill_core::transaction::keys::Table;
 
 use super::causes::{Cause, cause};
-use super::transit::{TransitCause, lacks_a_host};
+use super::transit::{TransitCause, is_reported, lacks_a_host};
 use crate::change::{ExecutionId, Grain, Hook};
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::grains::Receipt;
@@ -102,7 +102,12 @@ fn loss_on_a_running_member_is_counted(history: &History) -> Verdict {
 /// Any member may have held the state last.
 fn loss_in_transit_is_counted(history: &History) -> Verdict {
     let mut losses = losses(history);
-    losses.retain(|loss| matches!(loss.cause, Some(Cause::InTransit(cause)) if cause != TransitCause::Crash));
+    // The member that drops a state in a merge may exit before its metrics are read, so its report is checked instead.
+    for loss in losses.iter().filter(|loss| loss.cause == Some(Cause::InTransit(TransitCause::Merge))) {
+        ensure!(is_reported(history, loss.activation), "no member reports {loss:?}");
+    }
+    let is_counted = |cause| !matches!(cause, TransitCause::Crash | TransitCause::Merge);
+    losses.retain(|loss| matches!(loss.cause, Some(Cause::InTransit(cause)) if is_counted(cause)));
     for counter in [Counter::LostUnsavedStates, Counter::LostMovedStates] {
         let expected: Vec<_> = losses.iter().filter(|loss| counter.grains().contains(&loss.activation.grain)).collect();
         let counted: u64 = history.observed::<LastMetrics>().map(|last| counter.read(&last.metrics)).sum();
@@ -193,11 +198,18 @@ fn losses(history: &History) -> Vec<Loss<'_>> {
 
 /// The activations of movable grains whose successor has started from the default.
 fn resets(history: &History) -> impl Iterator<Item = Loss<'_>> {
-    history.successions().into_iter().filter(Succession::is_reset).map(|Succession { old, .. }| {
-        let own = history.executions_in(old.activation).filter(|it| it.error.is_none()).map(|it| it.id);
-        let changes = old.opened.found.log.iter().copied().chain(own).collect();
-        Loss { activation: old.activation, changes, cause: cause(history, old.activation) }
-    })
+    // The successor may be in a second cluster, and then resets nothing if the state outlasts it.
+    let is_kept = |Succession { old, new }: &Succession<'_>| {
+        (old.activation.ended.is_none() || history.passes_state_on(old.activation))
+            && history.may_have_second_cluster(&(new.opened.at..new.opened.at))
+    };
+    history.successions().into_iter().filter(move |it| it.is_reset() && !is_kept(it)).map(
+        |Succession { old, .. }| {
+            let own = history.executions_in(old.activation).filter(|it| it.error.is_none()).map(|it| it.id);
+            let changes = old.opened.found.log.iter().copied().chain(own).collect();
+            Loss { activation: old.activation, changes, cause: cause(history, old.activation) }
+        },
+    )
 }
 
 fn lost_changes(history: &History, activation: &Activation) -> Vec<ExecutionId> {

@@ -33,6 +33,8 @@ pub(super) enum TransitCause {
     UnreachableSuccessor,
     /// It had begun to leave, which cannot be undone, when the last other host failed or was shut down.
     FailedSuccessor,
+    /// Without a database, a second cluster has run the grain too. Any member of either may drop the state.
+    Merge,
     /// Only for unsaved changes.
     OtherWriter,
 }
@@ -65,6 +67,12 @@ pub(super) fn is_discarded(history: &History, grain: Grain, transit: &Range<Mome
         let mut events = history.events_of(holder).filter(|event| event.at.time == at.time);
         events.any(|event| matches!(event.value, Event::Cluster(ClusterEvent::ActivationsDiscarded { .. })))
     })
+}
+
+/// Whether any member has reported the loss of an activation's state.
+pub(super) fn is_reported(history: &History, activation: &Activation) -> bool {
+    let later = activation.ended.unwrap_or(activation.began)..history.moment_at(Duration::MAX);
+    !reports(history, activation.grain, &later, |kind| matches!(kind, ActivityKind::StateLost { .. })).is_empty()
 }
 
 fn reports(

@@ -34,7 +34,10 @@ fn grain_never_starts_from_an_older_state(history: &History) -> Verdict {
             let start = if history.setup.has_database() { source.at } else { source.at.min(old.opened.at) };
             let end = if history.setup.has_database() { old.opened.at } else { source.at.max(old.opened.at) };
             let is_split = history.may_be_split(hosts, &(start..end));
-            ensure!(history.permits("Split brain", is_split), "{:?} follows {:?}", new.opened, old.opened);
+            // A member that has stalled cannot learn of a second cluster that does not respond.
+            let is_hidden = history.may_have_second_cluster(&(start..end))
+                && history.is_silent(old.activation.process, &(old.opened.at..new.opened.at));
+            ensure!(history.permits("Split brain", is_split || is_hidden), "{:?} follows {:?}", new.opened, old.opened);
             continue;
         }
 
