@@ -56,6 +56,13 @@ pub const fn has_expired(since: u64, now: u64) -> bool {
     now.saturating_sub(since) > wall_time::millis(FALLBACK_TIMEOUT)
 }
 
+/// Shortens a requested delay, so that the last attempt of work with a fallback begins as soon as it has expired.
+pub(crate) fn before_fallback(delay: Duration, since: u64, now: u64) -> Duration {
+    let expiry = wall_time::after(since, FALLBACK_TIMEOUT).saturating_add(1);
+    // Work that has expired still waits for its open calls.
+    delay.min(if now < expiry { wall_time::between(now, expiry) } else { MAX_BACKOFF })
+}
+
 /// Whether a failing message of a topic is given up, so that those behind it can follow. `earlier_failures` are the
 /// consecutive ones of its handler before this one.
 #[must_use]

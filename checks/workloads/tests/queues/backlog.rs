@@ -1,5 +1,7 @@
 //! Counting, cancelling and deleting queued jobs.
 
+use std::time::Duration;
+
 use gristmill::storage::{Commit, Order, RowChange};
 use gristmill::{ClusterIdentity, GrainRef};
 use gristmill_core::transaction::job::wake_up_id;
@@ -8,7 +10,9 @@ use gristmill_testkit::internal::{Action, Internals as _};
 use tokio::time::sleep;
 
 use crate::harness::Rule::Concurrency;
-use crate::harness::{GRAIN, MILLISECOND, MINUTE, Mailer, SECOND, Task, Test, Unlimited, kind, run, run_on, tasks};
+use crate::harness::{
+    GRAIN, HOUR, MILLISECOND, MINUTE, Mailer, SECOND, Shape, Task, Test, Unlimited, kind, run, run_on, tasks,
+};
 
 fn smtp() -> ClusterIdentity {
     ClusterIdentity::new("mailer", "smtp")
@@ -57,6 +61,22 @@ fn cancellation_of_a_paused_queue_survives_a_crash() {
         test.inject(Action::Crash).await;
         test.eventually(MINUTE, "the rows are removed", async || test.rows(b'J').await == 3).await;
         await_count(test, Some("a"), (1, 0)).await;
+    });
+}
+
+/// A server may send a Unix time as its `Retry-After`.
+#[test]
+fn long_retry_after_does_not_postpone_the_fallback() {
+    run(async |test| {
+        let mut tasks = tasks("a", 0..1, MILLISECOND);
+        tasks[0].shape = Shape::Failing(u32::MAX, Some(Duration::from_secs(1_800_000_000)));
+        let sender = test.grain("sender");
+        sender.forward("smtp".into(), "mail".into(), tasks).await.unwrap();
+        for (hours, fallbacks) in [(0, 0), (23, 0), (1, 1)] {
+            test.world.jump(hours * HOUR);
+            sleep(10 * SECOND).await;
+            assert_eq!(sender.fallbacks().await.unwrap().len(), fallbacks);
+        }
     });
 }
 

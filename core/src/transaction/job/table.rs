@@ -31,7 +31,7 @@ use crate::transaction::stored::schema::ChildOutcome;
 use crate::wall_time;
 use crate::work::concurrency::{MAX_CANCELLATIONS, MAX_CHILDREN, MAX_TOTAL_JOBS, has_room_for_job};
 use crate::work::poison::{self, AfterCrash};
-use crate::work::retry::{backoff, has_expired};
+use crate::work::retry::{backoff, before_fallback, has_expired};
 
 /// The backoff of a held job stops growing at this many failures, so that it resumes within a minute of a deploy.
 const MAX_HELD_FAILURES: u32 = 6;
@@ -514,6 +514,8 @@ impl Jobs {
 
         let backoff = backoff(id, if is_held { position.failures.min(MAX_HELD_FAILURES) } else { position.failures });
         let requested = retry_after.filter(|_| !is_held).map(Duration::from_millis);
+        let requested =
+            requested.map(|delay| if call.has_fallback() { before_fallback(delay, failing_since, now) } else { delay });
         let backoff = requested.map_or(backoff, |delay| delay.max(MIN_RETRY_AFTER));
         let method = job_name(&call.method).into();
         turn.transaction.events.push(CallEvent::Retried { target: turn.grain.clone(), method, error, backoff });

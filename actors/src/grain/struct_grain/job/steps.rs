@@ -53,7 +53,8 @@ impl StepError {
     /// Retries the job after this delay instead of its backoff, as for the HTTP header `Retry-After`. It is listed as
     /// failing meanwhile, and holds no permit.
     ///
-    /// The delay is at least 100 ms. If concurrent steps ask for several, the longest applies.
+    /// The delay is at least 100 ms. If concurrent steps ask for several, the longest applies. It does not postpone a
+    /// fallback, but has no other limit. Cap a delay that comes from another system.
     #[doc(alias("backoff", "Retry-After"))]
     #[must_use]
     pub fn retry_after(self, delay: Duration) -> Self {
