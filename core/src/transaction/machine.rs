@@ -342,6 +342,8 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
             calls.inbox.wake(&self.grain, due, self.member, activated, environment, &mut self.pipeline);
         } else {
             calls.schedule.wake(&self.grain, due.calls);
+            // The calls for which a scheduled call waits may have been abandoned, or their scan may have failed.
+            calls.inbox.has_more |= calls.awaited_time().is_some();
         }
     }
 
@@ -378,6 +380,9 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         if self.recovery.error().is_some() {
             return;
         }
+        if let Some(time) = calls.awaited_time() {
+            calls.inbox.catch_up(time);
+        }
         if let Some((range, limit)) = calls.inbox.scan(&self.grain, environment, &self.pipeline) {
             out.effect(Effect::Scan(Scan::Inbox, vec![range], limit));
         }
@@ -385,8 +390,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         {
             out.effect(Effect::Scan(Scan::Schedule, ranges, limit));
         }
-        let has_next = calls.inbox.reader.has_next() || calls.schedule.reader.has_next();
-        if has_next && !calls.has_ticket {
+        if calls.has_next() && !calls.has_ticket {
             calls.has_ticket = true;
             out.effect(Effect::Enqueue);
         }

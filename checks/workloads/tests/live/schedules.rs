@@ -1,5 +1,6 @@
-//! Series with a cron expression, or with several times of day.
+//! Scheduled calls and their order, and series with a cron expression or with several times of day.
 
+mod expiry;
 mod times;
 
 use std::time::{Duration, UNIX_EPOCH};

@@ -6,6 +6,9 @@
 //! A wake carries its call if the sender's commit found the inbox empty, so that no earlier call of that sender is
 //! left. The grain then runs it without a scan, unless it may have been handled already. A duplicate would be safe, but
 //! its commit would fail and deactivate the grain.
+//!
+//! A scheduled call waits for the calls that were sent before it was due, because one of them may replace or cancel it.
+//! Their wake may be late or lost, so the inbox is scanned first. A call that fails or is paused holds nothing up.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -36,6 +39,12 @@ pub(crate) struct Inbox {
     floor: u64,
     /// The highest sequence number that this activation has read.
     highest: u64,
+    /// A scheduled call has asked for the calls that were committed before this time.
+    wanted_until: u64,
+    /// When the last scan began. It is at least the `wanted_until` of that moment, in case the clock has gone back.
+    scan_time: u64,
+    /// The `scan_time` of the last scan that has left no call to read.
+    read_until: u64,
 }
 
 impl Inbox {
@@ -69,6 +78,17 @@ impl Inbox {
         }
     }
 
+    /// Whether a call that was sent before this time may still have to run.
+    pub(crate) fn may_precede(&self, time: u64) -> bool {
+        self.reader.next().map_or(self.read_until < time, |call| call.waits_since() <= time)
+    }
+
+    /// Causes a scan, unless an earlier one covers the calls that were committed before this time.
+    pub(crate) fn catch_up(&mut self, time: u64) {
+        self.wanted_until = self.wanted_until.max(time);
+        self.has_more |= self.scan_time < time;
+    }
+
     /// The next scan, with its limit.
     pub(crate) fn scan<W, S>(
         &mut self,
@@ -87,6 +107,7 @@ impl Inbox {
             range.start = Table::Inbox.key(grain, &[&self.floor.to_be_bytes()]);
         }
         self.scanning = Some(horizon.map_or(0, |horizon| horizon.saturating_add(1)));
+        self.scan_time = environment.now.max(self.wanted_until);
         // One more row shows whether others follow, or is the marker of the last call.
         Some((range, self.reader.window() + 1))
     }
@@ -117,9 +138,16 @@ impl Inbox {
             }
         }
 
-        if let Some(rest) = self.reader.admit(page, member, environment, pipeline) {
-            self.has_more |= is_full || !rest.is_empty();
+        match self.reader.admit(page, member, environment, pipeline) {
+            Some(rest) if is_full || !rest.is_empty() => self.has_more = true,
+            _ => self.read_until = self.scan_time,
         }
+    }
+
+    /// Leaves the calls that were read in the backend, until the next wake. A scheduled call waits for them.
+    pub(crate) fn abandon<W, S>(&mut self, pipeline: &mut Pipeline<W, S>) {
+        self.reader.abandon(pipeline);
+        self.read_until = 0;
     }
 
     pub(crate) const fn scan_failed(&mut self) {

@@ -328,7 +328,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         // No call may overtake one that was undone, so all are read again at the next wake.
         if let Some(calls) = &mut self.calls {
             calls.release_markers(&mut self.pipeline);
-            calls.inbox.reader.abandon(&mut self.pipeline);
+            calls.inbox.abandon(&mut self.pipeline);
             calls.inbox.has_more = false;
             calls.schedule.abandon(&mut self.pipeline);
         }

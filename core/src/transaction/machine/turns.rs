@@ -304,7 +304,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         if entry.is_scheduled() {
             calls.schedule.abandon(&mut self.pipeline);
         } else {
-            calls.inbox.reader.abandon(&mut self.pipeline);
+            calls.inbox.abandon(&mut self.pipeline);
             calls.inbox.has_more = false;
         }
     }
@@ -412,7 +412,18 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
 
 impl Calls {
     fn is_inbox_next(&self) -> bool {
-        self.inbox.reader.is_marked() || !self.schedule.reader.has_next()
+        self.inbox.reader.is_marked() || !self.schedule.reader.has_next() || self.awaited_time().is_some()
+    }
+
+    /// The due time of the next scheduled call, while it waits for the inbox. A retry or a job does not wait.
+    pub(super) fn awaited_time(&self) -> Option<u64> {
+        let call = self.schedule.reader.next().filter(|_| !self.schedule.reader.is_marked())?;
+        let is_ordered = call.failures == 0 && call.runs_user_code();
+        (is_ordered && self.inbox.may_precede(call.due)).then_some(call.due)
+    }
+
+    pub(super) fn has_next(&self) -> bool {
+        self.inbox.reader.has_next() || !self.is_inbox_next()
     }
 }
 
