@@ -41,6 +41,9 @@ tests:
       - { series: 'gristmill_durable_calls_refused{job="bad", instance="b"}', values: 0+0x20 1+0x19 }
       - { series: 'gristmill_durable_calls_refused{job="good", instance="a"}', values: 0+0x40 }
 
+      - { series: 'gristmill_queued_jobs{job="bad", kind="mailer", limit="crashed"}', values: 0+0x40 }
+      - { series: 'gristmill_queued_jobs{job="good", kind="mailer", limit="rate"}', values: 900+0x40 }
+
       - { series: 'gristmill_ready{job="bad", instance="isolated"}', values: 1 0+0x39 }
       - { series: 'gristmill_ready{job="bad", instance="stopped"}', values: 1 stale }
       - { series: 'up{job="bad", instance="stopped"}', values: 1 0+0x39 }
@@ -116,6 +119,7 @@ tests:
           - { labels: '{job="bad", alertname="GristmillTopicMessagesAreMissed"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillTicksAreMissed"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillJobsDiverge"}', value: 1 }
+          - { labels: '{job="bad", alertname="GristmillQueuesAreBlocked"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillNodeStandsStill"}', value: 1 }
           - { labels: '{job="bad", alertname="GristmillWrongSetting"}', value: 1 }
 

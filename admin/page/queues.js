@@ -4,12 +4,13 @@ const LIMIT_TEXTS = new Map([
   ['paused', 'paused'],
   ['paused_by_operator', 'paused (operator)'],
   ['limit_failed', 'job_limit has failed'],
+  ['crashed', 'paused (its jobs crash)'],
   ['open_jobs', 'too many open jobs'],
 ]);
 
 function limitView({ limit, limit_of: limitOf }) {
   if (!limit) return dim('–');
-  const tone = limit === 'limit_failed' ? 'bad' : LIMIT_TEXTS.has(limit) && 'warn';
+  const tone = ['limit_failed', 'crashed'].includes(limit) ? 'bad' : LIMIT_TEXTS.has(limit) && 'warn';
   return [tag('span', { class: tone }, LIMIT_TEXTS.get(limit) ?? limit), limitOf === 'grain' && dim(' (grain)')];
 }
 
@@ -40,10 +41,8 @@ function continueQueues({ kind, name }, listed, earlier) {
   });
 }
 
-function pauseButton(row) {
-  if (!row.is_whole_grain && row.queue == null) return null;
-  const [command, label] = row.is_paused ? ['resume', 'Resume'] : ['pause', 'Pause'];
-  const query = row.is_whole_grain ? '' : `?queue=${encodeURIComponent(row.queue)}`;
+function queueButton(row, label, command, options) {
+  const query = row.queue == null ? '' : `?queue=${encodeURIComponent(row.queue)}`;
   const path = `${grainPath(row)}/${command}${query}`;
   const confirm = () => openConfirmation({
     title: `${label} these jobs?`,
@@ -52,8 +51,18 @@ function pauseButton(row) {
     isEmpty: () => false,
     label: () => label,
     details: () => null,
+    ...options,
   });
   return button('.action', label, confirm, { 'aria-label': `${label} ${row.queue ?? 'all jobs'}` });
+}
+
+function queueButtons(row) {
+  if (!row.is_whole_grain && row.queue == null) return row.is_paused && queueButton(row, 'Resume', 'resume');
+  const isEmpty = ({ queued, open }) => queued + open === 0;
+  return [
+    row.is_paused ? queueButton(row, 'Resume', 'resume') : queueButton(row, 'Pause', 'pause'),
+    !isEmpty(row) && [' ', queueButton(row, 'Discard', 'discard-jobs', { isDestructive: true, isEmpty })],
+  ];
 }
 
 function queueName(row) {
@@ -69,7 +78,7 @@ const QUEUE_COLUMNS = [{
 { label: 'Queued', cell: it => integer(it.queued) },
 { label: 'Open', cell: it => integer(it.open) },
 { label: 'Oldest', cell: oldestJob },
-{ label: 'Action', cell: pauseButton }];
+{ label: 'Action', cell: queueButtons }];
 
 /** Nothing for a grain without jobs or a pause. */
 function queuesView(target) {

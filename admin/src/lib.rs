@@ -22,7 +22,7 @@
 //! | `/`, `/metrics`, `GET /api/…` | dashboard, Prometheus metrics, JSON API | [`Role::Viewer`] |
 //! | `GET /api/grains/…/data` | a grain's stored data | [data access](Admin::data_access) |
 //! | `POST /api/…` | drain a member, resume hosting, deactivate a grain, retry durable calls | [`Role::Operator`] and a CSRF token |
-//! | `POST /api/…/discard`, `…/erase` | discard durable calls, erase a grain | the same, and data access |
+//! | `POST /api/…/discard`, `…/discard-jobs`, `…/erase` | discard durable calls or a queue, erase a grain | the same, and data access |
 //!
 //! The server does no background work between requests. In the repository, `docs/operations/monitoring.md` is the
 //! monitoring guide, and `docs/admin.md` is the API and metrics reference.

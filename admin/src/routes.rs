@@ -32,7 +32,7 @@ use crate::calls::Action;
 use crate::document::Repeats;
 use crate::error::ApiError;
 use crate::query::Parameters;
-use crate::queues::Switch;
+use crate::queues::Command as QueueCommand;
 use crate::state::{AdminState, SharedState};
 use crate::{calls, commands, document, erasure, grains, jobs, metrics, queues};
 
@@ -47,9 +47,9 @@ pub(crate) fn all(access: Access) -> Router<Arc<AdminState>> {
         get(move |state, user, filter| calls::plan(action, state, user, filter))
             .post(move |state, user, filter, body| calls::execute(action, state, user, filter, body))
     };
-    let pause_command = |switch| {
-        get(move |state, grain, queue| queues::plan(switch, state, grain, queue))
-            .post(move |state, user, grain, queue, body| queues::execute(switch, state, user, grain, queue, body))
+    let queue_command = |command| {
+        get(move |state, grain, queue| queues::plan(command, state, grain, queue))
+            .post(move |state, user, grain, queue, body| queues::execute(command, state, user, grain, queue, body))
     };
     Router::new()
         .route("/", get(dashboard))
@@ -68,8 +68,9 @@ pub(crate) fn all(access: Access) -> Router<Arc<AdminState>> {
         .route("/api/grains/{kind}/{name}/data", get(grains::data))
         .route("/api/grains/{kind}/{name}/erase", get(grains::plan_erase).post(grains::erase))
         .route("/api/grains/{kind}/{name}/end", get(commands::plan_deactivate).post(commands::deactivate))
-        .route("/api/grains/{kind}/{name}/pause", pause_command(Switch::Pause))
-        .route("/api/grains/{kind}/{name}/resume", pause_command(Switch::Resume))
+        .route("/api/grains/{kind}/{name}/pause", queue_command(QueueCommand::Pause))
+        .route("/api/grains/{kind}/{name}/resume", queue_command(QueueCommand::Resume))
+        .route("/api/grains/{kind}/{name}/discard-jobs", queue_command(QueueCommand::Discard))
         .route("/api/grains/{kind}/{name}/jobs/{id}", get(jobs::show))
         .route("/api/grains/{kind}/{name}/jobs/{id}/wake", get(jobs::plan_wake).post(jobs::wake))
         .route("/api/members/{member}/drain", get(commands::plan_drain).post(commands::drain))

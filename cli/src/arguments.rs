@@ -156,8 +156,15 @@ pub(crate) enum Command {
         #[command(flatten)]
         options: OperationOptions,
     },
-    /// End an operator's pause
+    /// End an operator's pause, or one that crashes have caused
     Resume {
+        #[command(flatten)]
+        jobs: JobsOfGrain,
+        #[command(flatten)]
+        options: OperationOptions,
+    },
+    /// Delete all jobs of a queue or a grain, without their fallbacks; needs data access
+    DiscardJobs {
         #[command(flatten)]
         jobs: JobsOfGrain,
         #[command(flatten)]

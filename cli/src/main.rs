@@ -90,6 +90,7 @@ fn run(Arguments { command, connection, json }: Arguments) -> Result<ExitCode, C
         }
         Command::Pause { jobs, options } => Operation::Pause(jobs).execute(client, out, &options),
         Command::Resume { jobs, options } => Operation::Resume(jobs).execute(client, out, &options),
+        Command::DiscardJobs { jobs, options } => Operation::DiscardJobs(jobs).execute(client, out, &options),
         Command::Retry { calls, options } => Operation::Retry(calls.filter).execute(client, out, &options),
         Command::Discard { calls, options } => Operation::Discard(calls.filter).execute(client, out, &options),
         Command::Erase { grain, options } => Operation::Erase(grain).execute(client, out, &options),

@@ -33,6 +33,7 @@ pub(crate) enum Operation {
     Discard(Filter),
     Pause(JobsOfGrain),
     Resume(JobsOfGrain),
+    DiscardJobs(JobsOfGrain),
     Wake {
         job: OneJob,
         step: Option<String>,
@@ -55,7 +56,8 @@ impl Operation {
             return out.print(&plan, render::plan);
         }
 
-        let needs_data_access = matches!(self, Self::Erase(_) | Self::EraseAll(_) | Self::Discard(_));
+        let needs_data_access =
+            matches!(self, Self::Erase(_) | Self::EraseAll(_) | Self::Discard(_) | Self::DiscardJobs(_));
         let token = client.token(needs_data_access)?;
         confirm(&plan, out, options)?;
 
@@ -82,6 +84,7 @@ impl Operation {
             Self::Discard(filter) => format!("calls/discard?{}", filter.query()),
             Self::Pause(jobs) => jobs.path("pause"),
             Self::Resume(jobs) => jobs.path("resume"),
+            Self::DiscardJobs(jobs) => jobs.path("discard-jobs"),
             Self::Wake { job, step, index } => {
                 format!("{}/wake?{}", job.path(), query([("step", step.as_deref()), ("index", index.as_deref())]))
             }

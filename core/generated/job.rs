@@ -156,12 +156,22 @@ pub struct StoredQueue {
     /// An operator has paused it.
     #[prost(bool, tag = "7")]
     pub is_paused: bool,
-    /// What its jobs wait for.
+    /// What its jobs wait for. A limit that all queues share is only in the row of the grain, except in version 0.1.5.
     #[prost(enumeration = "Binding", tag = "8")]
     pub binding: i32,
     /// That is a limit of the grain, and not of this queue.
     #[prost(bool, tag = "9")]
     pub is_bound_by_grain: bool,
+    /// When one of its jobs was rejected for its crashes, or the last of `later_crashes`; 0 if that is long ago. Version
+    /// 0.1.5 drops this and the following fields.
+    #[prost(uint64, tag = "10")]
+    pub last_poison: u64,
+    /// The crashes since that rejection in which another job has kept crashing. Two of them pause the queue.
+    #[prost(uint32, tag = "11")]
+    pub later_crashes: u32,
+    /// An operator has discarded the queued jobs with lower numbers.
+    #[prost(uint64, tag = "12")]
+    pub discarded_end: u64,
 }
 impl ::prost::Name for StoredQueue {
     const NAME: &'static str = "StoredQueue";
@@ -315,7 +325,7 @@ pub struct ListedQueue {
     /// That is a limit of the grain.
     #[prost(bool, tag = "8")]
     pub is_bound_by_grain: bool,
-    /// An operator has paused it.
+    /// An operator has paused it, or its crashes have.
     #[prost(bool, tag = "9")]
     pub is_paused: bool,
 }
@@ -347,6 +357,43 @@ impl ::prost::Name for PauseCommand {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/gristmill.job.PauseCommand".into()
+    }
+}
+/// One queue of a grain, or all of them.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueSelection {
+    /// Absent for all jobs of the grain.
+    #[prost(string, optional, tag = "1")]
+    pub queue: ::core::option::Option<::prost::alloc::string::String>,
+}
+impl ::prost::Name for QueueSelection {
+    const NAME: &'static str = "QueueSelection";
+    const PACKAGE: &'static str = "gristmill.job";
+    fn full_name() -> ::prost::alloc::string::String {
+        "gristmill.job.QueueSelection".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/gristmill.job.QueueSelection".into()
+    }
+}
+/// An operator's command to discard jobs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiscardQueueCommand {
+    /// The grain.
+    #[prost(message, required, tag = "1")]
+    pub grain: ClusterIdentity,
+    /// Which of its jobs.
+    #[prost(message, required, tag = "2")]
+    pub jobs: QueueSelection,
+}
+impl ::prost::Name for DiscardQueueCommand {
+    const NAME: &'static str = "DiscardQueueCommand";
+    const PACKAGE: &'static str = "gristmill.job";
+    fn full_name() -> ::prost::alloc::string::String {
+        "gristmill.job.DiscardQueueCommand".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/gristmill.job.DiscardQueueCommand".into()
     }
 }
 /// What a record says about its step.
@@ -422,8 +469,10 @@ pub enum Binding {
     PausedByOperator = 6,
     /// The method that returns the limit has failed.
     LimitFailed = 7,
-    /// The grain has too many open jobs that wait or fail.
+    /// The queue has its share of the grain's open jobs, and they wait or fail.
     OpenJobs = 8,
+    /// Several jobs have crashed their processes.
+    Crashed = 9,
 }
 impl Binding {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -441,6 +490,7 @@ impl Binding {
             Self::PausedByOperator => "BINDING_PAUSED_BY_OPERATOR",
             Self::LimitFailed => "BINDING_LIMIT_FAILED",
             Self::OpenJobs => "BINDING_OPEN_JOBS",
+            Self::Crashed => "BINDING_CRASHED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -455,6 +505,7 @@ impl Binding {
             "BINDING_PAUSED_BY_OPERATOR" => Some(Self::PausedByOperator),
             "BINDING_LIMIT_FAILED" => Some(Self::LimitFailed),
             "BINDING_OPEN_JOBS" => Some(Self::OpenJobs),
+            "BINDING_CRASHED" => Some(Self::Crashed),
             _ => None,
         }
     }

@@ -19,6 +19,23 @@ impl ::prost::Name for Cancellation {
         "/gristmill.transaction.Cancellation".into()
     }
 }
+/// What the deletion of a grain reads of a `StoredQueue`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiscardedJobs {
+    /// Its `discarded_end`.
+    #[prost(uint64, tag = "12")]
+    pub end: u64,
+}
+impl ::prost::Name for DiscardedJobs {
+    const NAME: &'static str = "DiscardedJobs";
+    const PACKAGE: &'static str = "gristmill.transaction";
+    fn full_name() -> ::prost::alloc::string::String {
+        "gristmill.transaction.DiscardedJobs".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/gristmill.transaction.DiscardedJobs".into()
+    }
+}
 /// The value of the row of a child job that has not answered.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PendingChild {
@@ -52,6 +69,9 @@ pub struct ChildOutcome {
     /// Its refusal or final failure.
     #[prost(string, optional, tag = "2")]
     pub error: ::core::option::Option<::prost::alloc::string::String>,
+    /// Set if an operator's retry of the parent can resume the child. Version 0.1.5 drops it.
+    #[prost(message, optional, tag = "3")]
+    pub journal: ::core::option::Option<ChildJournal>,
 }
 impl ::prost::Name for ChildOutcome {
     const NAME: &'static str = "ChildOutcome";
@@ -61,6 +81,29 @@ impl ::prost::Name for ChildOutcome {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/gristmill.transaction.ChildOutcome".into()
+    }
+}
+/// How far a child job had come when it failed.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChildJournal {
+    /// All its records.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub records: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The indexes of those that a replay ignores.
+    #[prost(uint32, repeated, tag = "2")]
+    pub void_steps: ::prost::alloc::vec::Vec<u32>,
+    /// The rows of the stored refusals at which it has stopped.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub refusals: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+impl ::prost::Name for ChildJournal {
+    const NAME: &'static str = "ChildJournal";
+    const PACKAGE: &'static str = "gristmill.transaction";
+    fn full_name() -> ::prost::alloc::string::String {
+        "gristmill.transaction.ChildJournal".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/gristmill.transaction.ChildJournal".into()
     }
 }
 /// The message of the durable call `+child`. It is an answer if it has a `parent`, and otherwise cancels the child.

@@ -160,6 +160,13 @@ groups:
         annotations:
           summary: "{{ $value | humanize }} durable calls, jobs or topic messages have failed and are being retried"
 
+      - alert: GristmillQueuesAreBlocked
+        expr: sum by (job, kind, limit) (gristmill_queued_jobs{limit=~"limit_failed|crashed|open_jobs"})
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Queues of {{ $labels.kind }} with {{ $value | humanize }} jobs are blocked: {{ $labels.limit }}"
+
       - alert: GristmillTooManyScheduledCalls
         expr: sum by (job) (gristmill_durable_calls_scheduled) > 1000000
         for: 30m

@@ -1,4 +1,5 @@
-//! `#[grain]` on an `impl` block. The block stays as it was written; the macro adds a client and the dispatch.
+//! `#[grain]` on an `impl` block. The macro adds a client and the dispatch. The block stays as it was written, except
+//! for a mark on the [last step](last_step) of a job.
 
 mod block;
 mod client;
@@ -6,6 +7,7 @@ mod contract;
 mod duplicates;
 mod hook;
 mod host;
+mod last_step;
 mod limit;
 mod method;
 mod options;
@@ -29,6 +31,7 @@ pub(crate) fn expand(options: TokenStream, mut item: ItemImpl, has_serde: bool) 
     let mut errors = Vec::new();
     let generated = Block::parse(options, &mut item, &mut errors).map(|block| {
         if has_serde {
+            last_step::mark_all(&block, &mut item);
             return TokenStream::from_iter([
                 client::expand(&block),
                 host::expand(&block),

@@ -195,14 +195,20 @@ fn verify(grain: &str, version: Version, path: &Path, setting: &str) -> Result<(
     write(path, &records).map_err(|error| format!("cannot write {shown}: {error}"))
 }
 
-/// A file of 0.1.4 lacks the atomic steps, but passes while everything else is unchanged.
+/// A file of 0.1.5 lacks the names of queues, and one of 0.1.4 also the atomic steps. Both pass while everything else
+/// is unchanged.
 fn comparable_with(last: Option<&Record>, version: Version, path: &Path) -> Version {
-    let released = version.without_atomic_steps();
-    if last.is_none_or(|last| last.version.reproducible() != released.reproducible()) {
+    let mut released = [version.without_queues(), version.without_atomic_steps()].into_iter();
+    let Some(released) = released.find(|it| last.is_some_and(|last| last.version.reproducible() == it.reproducible()))
+    else {
         return version;
-    }
-    if version.has_atomic_steps() {
-        println!("{} does not cover `job.atomically`. To add it, run: {}", path.display(), command("record"));
+    };
+    let gaps = [
+        (version.has_atomic_steps() && !released.has_atomic_steps(), "`job.atomically`"),
+        (version.named_like_queues().is_some(), "the names of queues"),
+    ];
+    for (_, gap) in gaps.into_iter().filter(|(is_missing, _)| *is_missing) {
+        println!("{} does not cover {gap}. To add that, run: {}", path.display(), command("record"));
     }
     released
 }

@@ -46,6 +46,13 @@ pub(crate) fn report(node: &Node, event: CallEvent) {
         CallEvent::SeriesReplaced { grain, method } => {
             logging::warn!(%grain, method, "a single call has replaced a recurring one; use two names to keep both");
         }
+        CallEvent::JobReplaced { grain, method } => warn_throttled!(
+            node,
+            %grain,
+            method,
+            "a scheduled job has replaced one of another queue; to keep both, pass the queue's name as an argument, or \
+             use two names"
+        ),
         CallEvent::CancelMissed { grain, call } => {
             metrics.missed_cancellations.add_one();
             logging::info!(%grain, call, "nothing was cancelled: no such call is scheduled and no such job is running");

@@ -18,8 +18,9 @@ mod tests;
 use std::time::Duration;
 
 use gristmill_core::transaction::inspection::{
-    EndWaitCommand, ListedStep, PauseCommand, QueuePage, QueueQuery, StepQuery,
+    DiscardQueueCommand, EndWaitCommand, ListedStep, PauseCommand, QueuePage, QueueQuery, StepQuery,
 };
+use gristmill_core::transaction::job::Request as JobRequest;
 use gristmill_core::transaction::recovery::RECEIPT;
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::{Order, StorageError};
@@ -67,7 +68,7 @@ pub struct NameQuery {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct InspectRequest {
-    #[prost(oneof = "Body", tags = "1, 2, 3, 4, 5, 10, 11, 20, 21, 30, 31")]
+    #[prost(oneof = "Body", tags = "1, 2, 3, 4, 5, 10, 11, 20, 21, 30, 31, 32")]
     body: Option<Body>,
 }
 
@@ -95,6 +96,8 @@ enum Body {
     Queues(QueueQuery),
     #[prost(message, tag = "31")]
     Pause(PauseCommand),
+    #[prost(message, tag = "32")]
+    DiscardQueue(DiscardQueueCommand),
 }
 
 /// Only the error, or the field that corresponds to the request, is set.
@@ -156,6 +159,11 @@ impl Inspector {
     /// Pauses or resumes jobs.
     pub async fn pause(&self, command: PauseCommand) -> Result<(), InspectError> {
         self.ask(Body::Pause(command)).await.map(drop)
+    }
+
+    /// Discards the queued and the open jobs of a queue, or of a grain.
+    pub async fn discard_queue(&self, command: DiscardQueueCommand) -> Result<(), InspectError> {
+        self.ask(Body::DiscardQueue(command)).await.map(drop)
     }
 
     /// Returns what a grain has stored, without activating it.
@@ -246,9 +254,15 @@ impl Body {
                 }
                 response.queues = Some(queues::list(storage, query).await?);
             }
-            Self::Pause(command) => {
-                check_grain(&command.grain)?;
-                queues::pause(cluster, command).await?;
+            Self::Pause(PauseCommand { grain, pause }) => {
+                check_grain(&grain)?;
+                queues::check_name(pause.queue.as_deref())?;
+                queues::command(cluster, &grain, JobRequest::Pause(pause)).await?;
+            }
+            Self::DiscardQueue(DiscardQueueCommand { grain, jobs }) => {
+                check_grain(&grain)?;
+                queues::check_name(jobs.queue.as_deref())?;
+                queues::command(cluster, &grain, JobRequest::DiscardQueue(jobs)).await?;
             }
             Self::Grain(query) => {
                 check_grain(&query.grain)?;

@@ -47,6 +47,7 @@ use crate::call::request_error::RequestError;
 use crate::call::{CallMode, ErrorCode, GrainError, Reply, Running, json};
 use crate::node::InternalCaller;
 use crate::node::context::ClusterContext;
+use crate::telemetry::warn_throttled;
 
 /// The method in errors, spans and metrics.
 const METHOD: &str = "atomically";
@@ -154,7 +155,11 @@ impl Plan {
         call.order = self.order.iter().map(|index| *index as u32).collect();
         call.checks_absence = mode == Mode::Commit && self.parts.iter().any(|part| part.is_read);
         if let Some(key) = options.key.as_ref().filter(|_| mode == Mode::Commit) {
-            call.key = scoped_key(&self.scope(options), key);
+            let scope = self.scope(options);
+            if options.step_failures.is_none() {
+                self.report_ignored_scope(&scope);
+            }
+            call.key = scoped_key(&scope, key);
             call.digest = self.digest();
         }
 
@@ -177,6 +182,22 @@ impl Plan {
             scope.extend(part.grain.metadata.idempotency_scope());
         }
         scope.into_iter().collect()
+    }
+
+    /// Two callers with the same key would otherwise take each other's calls for duplicates, without a trace.
+    fn report_ignored_scope(&self, scope: &[(&str, &str)]) {
+        for part in &self.parts {
+            let own = part.grain.metadata.idempotency_scope();
+            if let Some((key, _)) = own.into_iter().find(|entry| !scope.contains(entry)) {
+                return warn_throttled!(
+                    self.cluster.current_node(),
+                    grain = %part.grain.identity(),
+                    method = part.method,
+                    key,
+                    "an atomic call ignores the idempotency scope of a later part; set it on the whole call"
+                );
+            }
+        }
     }
 
     fn digest(&self) -> Bytes {

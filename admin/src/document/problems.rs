@@ -10,6 +10,7 @@ mod memory;
 mod obstacle;
 mod overload;
 mod problem;
+mod queues;
 mod storage;
 mod symptom;
 #[cfg(test)]
@@ -47,6 +48,7 @@ impl Facts<'_> {
         all.extend(unsaved::problems(self));
         all.extend(grains::failing_versions(self));
         all.extend(grains::stuck_methods(self));
+        all.extend(queues::problems(self));
         all.extend(jobs::problems(self));
         all.extend(unhosted::problems(self));
         all.extend(calls::problems(self));

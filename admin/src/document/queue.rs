@@ -44,5 +44,6 @@ pub(crate) const fn limit_name(binding: Binding) -> Option<&'static str> {
         Binding::PausedByOperator => "paused_by_operator",
         Binding::LimitFailed => "limit_failed",
         Binding::OpenJobs => "open_jobs",
+        Binding::Crashed => "crashed",
     })
 }

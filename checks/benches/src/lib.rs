@@ -11,6 +11,7 @@ pub mod baseline;
 pub mod callgrind;
 mod order;
 pub mod pool;
+pub mod process;
 
 use std::ffi::OsStr;
 use std::fmt::Display;

@@ -38,7 +38,7 @@ fn limit(queue: &Value) -> String {
 
 fn style(queue: &Value) -> Style {
     match queue["limit"].as_str() {
-        Some("limit_failed") => Bad,
+        Some("limit_failed" | "crashed") => Bad,
         Some("paused" | "paused_by_operator" | "open_jobs") => Warning,
         _ => Plain,
     }

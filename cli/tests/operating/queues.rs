@@ -1,4 +1,4 @@
-//! `queues`, `pause` and `resume`, and the metrics of queues.
+//! `queues`, `pause`, `resume` and `discard-jobs`, and the metrics of queues.
 
 use std::time::Duration;
 
@@ -78,4 +78,9 @@ async fn queues_are_shown_paused_and_resumed() {
 
     server.run(&["resume", "mailer/smtp", "--queue", "a&b co", "--yes"]).assert_text(0, "Resumed the jobs");
     WAIT.becomes(async || mailer.sent().await.unwrap(), ["acme", "a&b co", "a&b co"].map(String::from).into()).await;
+
+    let discard = |option| server.run(&["discard-jobs", "mailer/smtp", "--queue", "acme", option]);
+    discard("--dry-run").assert_text(0, "will be discarded: 29 queued jobs and 0 open");
+    discard("--yes").assert_text(0, r#"Discarded the jobs in the queue "acme""#);
+    WAIT.value_blocking(|| discard("--dry-run"), |plan| plan.text.contains("Nothing to do"));
 }

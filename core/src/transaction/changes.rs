@@ -19,7 +19,7 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
-use super::stored::commit::{Appended, RowChange, Rows};
+use super::stored::commit::{Appended, RowChange, Rows, put_row};
 use super::stored::format::{Due, MAX_STEPS, StoredCall, encoded};
 use super::stored::keys::{self, Table};
 use super::stored::schema::ChildOutcome;
@@ -100,6 +100,8 @@ pub(super) struct ScheduleChange {
     pub(super) new: Option<StoredCall>,
     /// The method or the name of the call, if it is cancelled and nothing else happens to it.
     pub(super) cancels: Option<String>,
+    /// The calls that were scheduled under its key, and that a later one has replaced.
+    pub(super) replaced: Vec<StoredCall>,
 }
 
 /// The stored content of an `S` key.
@@ -245,7 +247,7 @@ impl Changes {
 
     pub(super) fn put(&mut self, key: Bytes, change: RowChange) {
         self.bytes += key.len() + change.value_len();
-        self.rows.insert(key, change);
+        put_row(&mut self.rows, key, change);
     }
 
     /// Appends a call to the inbox of its target.
@@ -259,12 +261,15 @@ impl Changes {
     /// Puts a call into a schedule, at its time `next`.
     pub(super) fn schedule(&mut self, key: Bytes, stored: Stored, call: StoredCall) {
         self.bytes += 2 * key.len() + call.encoded_len();
-        self.change_schedule(key, ScheduleChange { stored, new: Some(call), cancels: None });
+        self.change_schedule(key, ScheduleChange { stored, new: Some(call), cancels: None, replaced: Vec::new() });
     }
 
     pub(super) fn cancel(&mut self, key: Bytes, what: Option<String>) {
         self.bytes += key.len();
-        self.change_schedule(key, ScheduleChange { stored: Stored::Unknown, new: None, cancels: what });
+        self.change_schedule(
+            key,
+            ScheduleChange { stored: Stored::Unknown, new: None, cancels: what, replaced: Vec::new() },
+        );
     }
 
     /// Removes a call. The commit fails if its key is gone.
@@ -273,7 +278,12 @@ impl Changes {
             self.put(keys::marker(&entry.key), RowChange::Clear);
         }
         if entry.is_scheduled() {
-            let change = ScheduleChange { stored: Stored::Taken(entry.call.next), new: None, cancels: None };
+            let change = ScheduleChange {
+                stored: Stored::Taken(entry.call.next),
+                new: None,
+                cancels: None,
+                replaced: Vec::new(),
+            };
             self.change_schedule(entry.key.clone(), change);
         } else {
             self.put(entry.key.clone(), RowChange::Remove);
@@ -352,6 +362,7 @@ impl Changes {
             }
             MapEntry::Occupied(first) => {
                 let first = first.into_mut();
+                first.replaced.extend(first.new.take().filter(|_| change.stored == Stored::Unknown));
                 first.new = change.new;
                 first.cancels = first.cancels.take().and(change.cancels);
             }

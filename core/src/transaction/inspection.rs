@@ -16,8 +16,8 @@ pub use self::item::{Excerpt, Item, Status};
 pub use self::refusal::Refusal;
 pub use self::summary::{Backlog, Group, LARGE_BACKLOG, LONG_WAIT, Summary};
 pub use super::job::{
-    Binding, EndWaitCommand, ListedQueue, ListedStep, OpenWait, Pause, PauseCommand, QueueGroup, QueuePage, QueueQuery,
-    StepEvent, StepQuery,
+    Binding, DiscardQueueCommand, EndWaitCommand, ListedQueue, ListedStep, OpenWait, Pause, PauseCommand, QueueGroup,
+    QueuePage, QueueQuery, QueueSelection, StepEvent, StepQuery,
 };
 pub use super::stored::subscription::topic_name;
 pub use super::stored::topic_backlog::TopicBacklog;

@@ -30,9 +30,11 @@ mod atomic_step;
 mod backlog;
 mod calls;
 mod children;
+mod crashes;
 mod deletion;
 mod divergence;
 mod failures;
+mod head_start;
 mod journal;
 mod listing;
 mod map;
@@ -75,8 +77,8 @@ pub use self::refused::RefusedSteps;
 pub use self::round::Round;
 pub use self::scheduler::{BegunStep, Limit, Limits, RECHECK_INTERVAL, RoundPlan, Scheduler};
 pub use self::schema::{
-    Binding, EndWaitCommand, ListedQueue, ListedStep, OpenWait, OtherWaits, Pause, PauseCommand, QueueGroup, QueuePage,
-    QueueQuery, QueueSummary, StepEvent, StepQuery,
+    Binding, DiscardQueueCommand, EndWaitCommand, ListedQueue, ListedStep, OpenWait, OtherWaits, Pause, PauseCommand,
+    QueueGroup, QueuePage, QueueQuery, QueueSelection, QueueSummary, StepEvent, StepQuery,
 };
 pub use self::suspicion::Suspicion;
 pub(crate) use self::table::StartedJob;

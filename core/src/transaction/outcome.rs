@@ -71,6 +71,8 @@ pub enum CallEvent {
     CancelMissed { grain: ClusterIdentity, call: String },
     /// A turn has ended a recurring call by scheduling a single call of this method in its place.
     SeriesReplaced { grain: ClusterIdentity, method: String },
+    /// A turn has replaced a scheduled job of this method by one for another queue.
+    JobReplaced { grain: ClusterIdentity, method: String },
 }
 
 impl CallEvent {

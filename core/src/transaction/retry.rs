@@ -10,7 +10,6 @@ use super::stored::child::job_name;
 use super::stored::commit::RowChange;
 use super::stored::format::{Sequence, StoredCall, encoded};
 use super::stored::keys::Table;
-use super::stored::schema::ChildOutcome;
 use super::stored::subscription::{self, DeferredMessage, SubscriberKeys};
 use crate::wall_time;
 use crate::work::poison::MAX_DEATHS;
@@ -88,7 +87,7 @@ pub(super) enum Replacement {
 pub(super) fn replace(mut call: StoredCall, error: String, now: u64) -> (Replacement, CallEvent) {
     let target = call.target();
     let method = job_name(&call.method).into();
-    if let Some(answer) = call.answer(ChildOutcome::failed(truncated(&error).into()), now) {
+    if let Some(answer) = call.answer(call.failure(truncated(&error)), now) {
         return (Replacement::Fallback(answer), CallEvent::FellBack { target, method, error });
     }
     if let Some(or) = call.or.take() {

@@ -18,6 +18,9 @@ pub const MAX_JOBS: usize = 1_000;
 /// The number of jobs that a grain may have, including those.
 pub const MAX_TOTAL_JOBS: usize = 10_000;
 
+/// The [share](share_of_open_jobs) of a queue halves with each this many open jobs of its grain.
+const JOBS_PER_HALVING: usize = 600;
+
 /// The number of queues that a grain may use at a time.
 pub const MAX_QUEUES: usize = 10_000;
 
@@ -132,6 +135,20 @@ impl Limiter {
     fn front(&self) -> impl Iterator<Item = PermitId> {
         let limit = self.queue().next().map_or(0, |first| first.limit.0.get());
         self.queue().take(limit.saturating_mul(2).max(MIN_FRONT))
+    }
+}
+
+/// The number of open jobs that a queue may have outside of steps, while its grain has `open` in all.
+///
+/// Those may sleep for days, so their room cannot be taken back. Instead, each queue that fills its share leaves less
+/// for the next. The first gets 2,800 jobs, and it takes about 1,200 such queues to fill the grain.
+///
+/// Source: the dynamic thresholds of shared packet buffers (Choudhury and Hahne, 1998), with an exponential threshold.
+#[must_use]
+pub const fn share_of_open_jobs(open: usize) -> usize {
+    match MAX_TOTAL_JOBS.saturating_sub(open) {
+        0 => 0,
+        room => 1 << ((room - 1) / JOBS_PER_HALVING),
     }
 }
 

@@ -11,6 +11,8 @@
 //! has its own count. The first few crashes of a call or a message may precede its marker, and are then not counted. A
 //! deactivation, a graceful shutdown or a failure of the backend is no crash, unless the end of the attempt cannot be
 //! recorded either.
+//!
+//! `transaction/job/crashes.rs` also bounds the crashes of a whole queue of jobs.
 
 use core::num::NonZeroUsize;
 use core::time::Duration;

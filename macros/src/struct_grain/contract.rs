@@ -25,7 +25,13 @@ pub(super) fn expand(block: &Block) -> TokenStream {
     let collections = collections.iter().map(|it| constant(it, &quote!(collection)));
     let indexes = indexes.iter().map(|it| constant(it, &quote!(index)));
     let methods = methods.iter().filter(|method| method.is_on_client()).map(method);
-    let declarations = block.topics_and_metadata.iter().map(declaration);
+    let declarations = block.topics_and_metadata.iter().map(|Constant { ident, conditions }| {
+        let declaration = declaration(&quote!(Self::#ident));
+        quote!(#(#conditions)* #declaration)
+    });
+    let queues = block.queue_type().map(|of| {
+        declaration(&quote!(::gristmill::generated::contract::QueueNames::<#of>(::core::marker::PhantomData)))
+    });
     quote! {
         #[automatically_derived]
         #[allow(deprecated, clippy::all, clippy::pedantic)]
@@ -40,6 +46,7 @@ pub(super) fn expand(block: &Block) -> TokenStream {
                 #(#indexes)*
                 #(#methods)*
                 #(#declarations)*
+                #queues
             }
         }
     }
@@ -50,13 +57,12 @@ fn constant(Constant { ident, conditions }: &Constant, function: &TokenStream) -
     quote!(#(#conditions)* ::gristmill::generated::contract::#function(__visitor, #constant);)
 }
 
-fn declaration(Constant { ident, conditions }: &Constant) -> TokenStream {
+fn declaration(value: &TokenStream) -> TokenStream {
     quote! {
-        #(#conditions)*
         {
             #[allow(unused_imports)]
             use ::gristmill::generated::contract::WithoutSchema as _;
-            ::gristmill::generated::contract::Declaration(Self::#ident).__describe(__visitor);
+            ::gristmill::generated::contract::Declaration(#value).__describe(__visitor);
         }
     }
 }

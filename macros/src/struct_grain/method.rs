@@ -12,11 +12,9 @@ use super::hook::Hook;
 use super::options::CallOptions;
 use super::output::{Output, Returns};
 use super::steps::{Step, steps_of};
-use super::types::{arguments_of, bare, contains, is_plain, owned, split, text, without_self};
+use super::types::{bare, contains, is_context, is_job, is_plain, owned, split, text, without_self};
 
 const HELPERS: &str = "put helper functions into another `impl` block";
-
-const CONTEXTS: [&str; 4] = ["Turn", "View", "GrainContext", "ClusterContext"];
 
 /// Types that are arguments, although they are often taken by reference.
 const PLAIN_DATA: [&str; 19] = [
@@ -269,22 +267,9 @@ pub(super) fn typed_inputs(signature: &Signature) -> impl Iterator<Item = &PatTy
     signature.inputs.iter().filter_map(|it| if let FnArg::Typed(it) = it { Some(it) } else { None })
 }
 
-/// Returns `true` if the type is meant as a context, whether or not it is the right one.
-pub(super) fn is_context(of: &Type) -> bool {
-    let (of, is_reference) = if let Type::Reference(to) = bare(of) { (&*to.elem, true) } else { (of, false) };
-    // A type of the user may have the name of a context, but then it is passed by value and has no parameter.
-    split(of).is_some_and(|(name, grain)| {
-        CONTEXTS.iter().any(|context| name == context) && (is_reference || !grain.is_empty())
-            || name == "Job" && is_reference && !grain.is_empty()
-    })
-}
-
 /// Returns `true` if a parameter is a `&Job<…>`.
 pub(super) fn takes_job(signature: &Signature) -> bool {
-    typed_inputs(signature).any(|input| {
-        let of = if let Type::Reference(to) = bare(&input.ty) { &*to.elem } else { &input.ty };
-        is_context(&input.ty) && arguments_of(of, "Job").is_some()
-    })
+    typed_inputs(signature).any(|input| is_job(&input.ty))
 }
 
 /// Returns the type of the host's value, or an error if the reference is probably meant as an argument.

@@ -6,7 +6,8 @@ use proc_macro2::TokenStream;
 use quote::quote;
 use syn::{Error, FnArg, Ident, ImplItemFn, PathArguments, Type, parse_quote};
 
-use super::method::{Parameter, Shape, is_context, typed_inputs};
+use super::method::{Parameter, Shape, typed_inputs};
+use super::types::is_context;
 
 /// A method with an error.
 pub(super) struct Rejected {

@@ -7,10 +7,10 @@ use proc_macro2::{Delimiter, Group, Ident, TokenStream, TokenTree};
 use quote::ToTokens as _;
 use syn::parse::Parser as _;
 use syn::punctuated::Punctuated;
-use syn::{Block, Expr, FnArg, ImplItemFn, LitStr, Pat, Stmt, Token};
+use syn::{Block, Expr, FnArg, ImplItemFn, LitStr, Pat, Signature, Stmt, Token};
 
 use super::parts::{Variables, unknown};
-use super::types::contains;
+use super::types::is_job;
 
 /// The methods of `Job` that record a step. A test of the source code compares this list with them.
 const STEPS: [&str; 7] = ["step", "update", "call", "atomically", "until", "sleep", "child"];
@@ -25,15 +25,19 @@ pub(super) struct Step {
 /// It searches tokens, so that it also sees into `join!`.
 pub(super) fn steps_of(item: &ImplItemFn) -> Vec<Step> {
     let mut steps = Vec::new();
-    for input in &item.sig.inputs {
-        if let FnArg::Typed(input) = input
-            && let Pat::Ident(job) = &*input.pat
-            && contains(&input.ty, "Job")
-        {
-            Search { job: &job.ident, steps: &mut steps }.statements(&item.block.stmts, Variables::default());
-        }
+    if let Some(job) = job_parameter(&item.sig) {
+        Search { job, steps: &mut steps }.statements(&item.block.stmts, Variables::default());
     }
     steps
+}
+
+pub(super) fn job_parameter(signature: &Signature) -> Option<&Ident> {
+    let mut inputs = signature.inputs.iter();
+    let input = inputs.find_map(|input| match input {
+        FnArg::Typed(input) if is_job(&input.ty) => Some(input),
+        _ => None,
+    })?;
+    if let Pat::Ident(job) = &*input.pat { Some(&job.ident) } else { None }
 }
 
 struct Search<'a> {

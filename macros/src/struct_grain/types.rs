@@ -4,6 +4,8 @@ use proc_macro2::{Group, Ident, TokenStream, TokenTree};
 use quote::{ToTokens, quote};
 use syn::{GenericArgument, PathArguments, Type};
 
+const CONTEXTS: [&str; 4] = ["Turn", "View", "GrainContext", "ClusterContext"];
+
 /// A type without parentheses, and without the invisible group that `macro_rules!` puts around a `$name:ty`.
 pub(super) fn bare(of: &Type) -> &Type {
     match of {
@@ -78,4 +80,20 @@ pub(super) fn is_plain(of: &impl ToTokens) -> TokenStream {
         use ::gristmill::generated::structure::NoProof as _;
         ::gristmill::generated::structure::Proof::<#of>::IS_PLAIN
     })
+}
+
+/// Returns `true` if the type is meant as a context, whether or not it is the right one.
+pub(super) fn is_context(of: &Type) -> bool {
+    let (of, is_reference) = if let Type::Reference(to) = bare(of) { (&*to.elem, true) } else { (of, false) };
+    // A type of the user may have the name of a context, but then it is passed by value and has no parameter.
+    split(of).is_some_and(|(name, grain)| {
+        CONTEXTS.iter().any(|context| name == context) && (is_reference || !grain.is_empty())
+            || name == "Job" && is_reference && !grain.is_empty()
+    })
+}
+
+/// Whether a parameter of this type is the job, and not an argument whose type has that name.
+pub(super) fn is_job(parameter: &Type) -> bool {
+    let of = if let Type::Reference(to) = bare(parameter) { &*to.elem } else { parameter };
+    is_context(parameter) && arguments_of(of, "Job").is_some()
 }

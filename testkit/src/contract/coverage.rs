@@ -2,8 +2,8 @@
 //!
 //! A contract file records only what the release that wrote it has checked. A file of 0.1.2 lacks defaults,
 //! conversions, constraints, topics, metadata and steps. It passes `assert_contract` while its types are unchanged, but
-//! `ContractCheck` asks for a new recording. Those of 0.1.3 and 0.1.4 lack atomic steps, so a change of only those
-//! passes.
+//! `ContractCheck` asks for a new recording. Those of 0.1.3 and 0.1.4 lack atomic steps, and those up to 0.1.5 the
+//! names of queues, so a change of only those passes.
 
 use super::place::{MAX_PLACES, places};
 use super::shape::{Shape, Side};

@@ -12,8 +12,8 @@ use super::probe::behaviour::observe;
 use super::probe::{is_plain_struct, probe, round_trip};
 use super::shape::{Shape, Types};
 use super::version::{
-    Access, Collection, Details, Method, NAME, STATE, State, Step, Topic, Version, argument_path, collection_path,
-    metadata_path, refusal_path, result_path, step_path, topic_path,
+    Access, Collection, Details, Method, NAME, QueueNames, STATE, State, Step, Topic, Version, argument_path,
+    collection_path, metadata_path, refusal_path, result_path, step_path, topic_path,
 };
 
 #[derive(Debug)]
@@ -208,6 +208,12 @@ impl Visitor for Describer {
             let shape = self.probed::<T>(&metadata_path(name));
             self.add_detail(|details| details.metadata.insert(name.to_owned(), shape));
         }
+    }
+
+    fn queue_name<T: Described>(&mut self) {
+        let mut own = Self::new("", None);
+        let name = own.probed::<T>(NAME);
+        self.add_detail(|details| details.queues = Some(QueueNames { name, types: own.version.types }));
     }
 
     fn without_schema(&mut self, type_name: &str) {

@@ -9,7 +9,7 @@
 //! - No value loads as another, as when a list becomes a set, a tuple or untagged enum is reordered, or an alias merges
 //!   two variants.
 //! - The defaults that stored data may need are the same, and so is what conversions make of the sample values.
-//! - The kind, the text of a name and the encoding of a collection's key are the same.
+//! - The kind, the text of a grain's or a queue's name and the encoding of a collection's key are the same.
 //! - No collection, change, job or argument is removed. No change or job becomes `self_only` or another form of method.
 //! - An atomic step keeps its parts and their methods, and no step becomes or stops being atomic.
 //!

@@ -11,6 +11,7 @@ use super::shape::{Shape, Types, is_default};
 /// The path of the state, with which all paths begin. Findings show the name of the grain instead.
 pub(super) const STATE: &str = "Self";
 pub(super) const NAME: &str = "Self.name()";
+pub(super) const QUEUES: &str = "Self queues";
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Version {
@@ -51,6 +52,9 @@ pub(super) struct Details {
     /// recorded the details. Such a step is in `steps` only if the test states its result.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) atomic_steps: Option<BTreeMap<String, BTreeMap<String, Vec<String>>>>,
+    /// `None` without named queues, or if 0.1.5 or an earlier version has recorded the details.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) queues: Option<QueueNames>,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) self_only: BTreeSet<String>,
     /// Of the name, and of the arguments of the methods that a gateway may serve.
@@ -58,6 +62,14 @@ pub(super) struct Details {
     pub(super) constraints: Constraints,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) behaviour: Behaviour,
+}
+
+/// It has named types of its own, so that the rest of a version is what 0.1.5 has recorded.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct QueueNames {
+    pub(super) name: Shape,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) types: Types,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -190,9 +202,21 @@ impl Version {
         self.details.as_ref().and_then(|details| details.atomic_steps.as_ref()).is_some_and(|jobs| !jobs.is_empty())
     }
 
-    /// What 0.1.4 has recorded for the same code.
+    /// A version whose grains are named like the queues of this one, so that the rules for names apply.
+    pub(super) fn named_like_queues(&self) -> Option<Self> {
+        let QueueNames { name, types } = self.details.as_ref()?.queues.clone()?;
+        Some(Self { name, types, details: None, ..self.clone() })
+    }
+
+    /// What 0.1.5 has recorded for the same code.
+    pub(super) fn without_queues(&self) -> Self {
+        let details = self.details.clone().map(|details| Details { queues: None, ..details });
+        Self { details, ..self.clone() }
+    }
+
+    /// The same for 0.1.4.
     pub(super) fn without_atomic_steps(&self) -> Self {
-        let details = self.details.clone().map(|details| Details { atomic_steps: None, ..details });
+        let details = self.details.clone().map(|details| Details { atomic_steps: None, queues: None, ..details });
         Self { details, ..self.clone() }
     }
 }

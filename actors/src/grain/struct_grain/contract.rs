@@ -1,6 +1,8 @@
 //! Support for `#[grain(contract)]`, by which a grain lists its types for `gristmill_testkit::assert_contract` and
 //! `gristmill-http`.
 
+use std::marker::PhantomData;
+
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -55,12 +57,14 @@ pub trait Visitor {
     fn topic<M: Described>(&mut self, _name: &str, _is_durable: bool) {}
     /// A metadata key with the type of its value.
     fn metadata<T: Described>(&mut self, _name: &str) {}
-    /// The Rust type of a topic or a metadata key that cannot be described.
+    /// The type of the names of its queues of jobs.
+    fn queue_name<T: Described>(&mut self) {}
+    /// The Rust type of a topic, a metadata key or a queue's name that cannot be described.
     fn without_schema(&mut self, _type_name: &str) {}
 }
 
-/// A topic or a metadata key, whose type need not implement `JsonSchema`. `__describe` resolves to an inherent method
-/// if it does, and otherwise to [`WithoutSchema`].
+/// A topic, a metadata key or [`QueueNames`], whose type need not implement `JsonSchema`. `__describe` resolves to an
+/// inherent method if it does, and otherwise to [`WithoutSchema`].
 #[derive(Debug)]
 pub struct Declaration<T>(pub T);
 
@@ -68,6 +72,17 @@ impl<T: Described> Declaration<MetadataKey<T>> {
     /// Passes the key to `visitor`.
     pub fn __describe(&self, visitor: &mut impl Visitor) {
         visitor.metadata::<T>(self.0.name());
+    }
+}
+
+/// Stands for the type of the names of a grain's queues.
+#[derive(Debug)]
+pub struct QueueNames<T>(pub PhantomData<T>);
+
+impl<T: Described> Declaration<QueueNames<T>> {
+    /// Passes the type to `visitor`.
+    pub fn __describe(&self, visitor: &mut impl Visitor) {
+        visitor.queue_name::<T>();
     }
 }
 

@@ -9,6 +9,7 @@
 //! 3. The runner polls the function. [`attempt`] replays the steps that `journal` in core has, and begins the others.
 //!    The runner sends each result to the grain, where [`turns`] records it. In core, `divergence` finds the records
 //!    that the replay has missed, and `atomic_step` matches the record of an atomic call with its parts.
+//!    A [`last_step`] commits the end of the job instead of its record.
 //! 4. If the activation ends, the supervisor lets the running steps finish. Their results go to the next activation.
 //! 5. If the attempt ends with an error, [`ending`] finds out what has become of its unrecorded calls, before any
 //!    fallback. `races` in core lets one that has succeeded win against its time limit. [`ending`] also collects the
@@ -35,6 +36,7 @@ mod divergence;
 mod dry_run;
 mod ending;
 pub(super) mod host;
+pub(super) mod last_step;
 mod limited;
 mod permit;
 mod polling;

@@ -18,6 +18,7 @@ use super::client::request::{AsCluster, ReadRequest, Request};
 use super::client::stream::StreamRequest;
 use super::client::untyped::UntypedRequest;
 pub use super::host::reply::ReplyEncoder;
+pub use super::job::last_step::JobBody;
 pub use super::shared::codec::Codec;
 pub use super::shared::definition::{DeclaredIndex, Format, JobLimitMethod, Method, Shape, no_method};
 use super::shared::definition::{GrainState, Job, View, has_waiting_caller};

@@ -1,9 +1,9 @@
-//! Lists the queues of jobs from their rows, and sends an operator's pause to their grain.
+//! Lists the queues of jobs from their rows, and sends an operator's commands to their grain.
 
 use std::ops::Range;
 
 use bytes::Bytes;
-use gristmill_core::transaction::inspection::{ListedQueue, PauseCommand, QueuePage, QueueQuery};
+use gristmill_core::transaction::inspection::{ListedQueue, QueuePage, QueueQuery};
 use gristmill_core::transaction::job::{Jobs, Message, Request};
 use gristmill_core::transaction::keys::{self, Table};
 use gristmill_core::transaction::{Entry, Rows};
@@ -32,14 +32,20 @@ pub(super) async fn list(storage: &Store, query: QueueQuery) -> Result<QueuePage
     }
 }
 
-/// Returns once the pause, or its end, is stored.
-pub(super) async fn pause(cluster: &ClusterContext, command: PauseCommand) -> Result<(), InspectError> {
-    let PauseCommand { grain, pause } = command;
-    if pause.queue.as_ref().is_some_and(|name| name.len() > MAX_QUEUE_NAME_BYTES) {
+pub(super) fn check_name(queue: Option<&str>) -> Result<(), InspectError> {
+    if queue.is_some_and(|name| name.len() > MAX_QUEUE_NAME_BYTES) {
         return Err(InspectError::Invalid(format!("the name of a queue has at most {MAX_QUEUE_NAME_BYTES} bytes")));
     }
-    let message = Message { request: Some(Request::Pause(pause)), ..Message::default() };
-    match send(cluster, &grain, &message).await? {
+    Ok(())
+}
+
+/// Returns once the command is stored.
+pub(super) async fn command(
+    cluster: &ClusterContext,
+    grain: &ClusterIdentity,
+    request: Request,
+) -> Result<(), InspectError> {
+    match send(cluster, grain, &Message { request: Some(request), ..Message::default() }).await? {
         Some(true) => Ok(()),
         Some(false) => Err(InspectError::Unsupported(format!("{grain} has stored nothing: check its name"))),
         None => Err(InspectError::older_version()),

@@ -5,8 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use gristmill::report::internal::{
-    AdmissionQueue, BETWEEN_STEPS, BrokenLink, CountedCalls, Diagnostics, Group, HotGrain, Increase, LossMetric,
-    LossProblem, MethodCalls, OperationsReport, RunningCall, Status, TopicBacklog, Withdrawal, event_text,
+    AdmissionQueue, BETWEEN_STEPS, Binding, BrokenLink, CountedCalls, Diagnostics, Group, HotGrain, Increase,
+    LossMetric, LossProblem, MethodCalls, OperationsReport, QueueGroup, RunningCall, Status, TopicBacklog, Withdrawal,
+    event_text,
 };
 use gristmill::report::{CallCounts, Failure, NodeReport, Note, Outcome, ReportError, Sighting};
 use gristmill::{ClusterIdentity, Member, Topology, TopologyVersion, Unhealthy};
@@ -387,6 +388,13 @@ impl Cases {
         let failing = &[("failing_calls", "1 failing durable call")][..];
         for (attempts, waited, expected) in [(2, 29_999, &[][..]), (3, 0, failing), (1, 30_000, failing)] {
             self.check(expected, |it| it.group(Status::Failing, account("alice"), 1, waited).attempts = attempts);
+        }
+
+        let blocked = &[("blocked_queues", "account has 2 blocked queues with 30 queued jobs")][..];
+        for (binding, expected) in [(Binding::Rate, &[][..]), (Binding::Crashed, blocked)] {
+            let mut queues = QueueGroup { kind: "account".into(), queues: 2, length: 30, ..QueueGroup::default() };
+            queues.set_binding(binding);
+            self.check(expected, |it| it.diagnostics().durable_calls.summary.queues.push(queues));
         }
 
         self.check(&[], |it| it.topic("alice", 29_999));

@@ -1,5 +1,7 @@
 //! The grain with a queue for each tenant, and one that sends jobs to it.
 
+use std::time::Duration;
+
 use gristmill::durable::{Job, JobLimit};
 use gristmill::{Turn, View};
 
@@ -12,6 +14,7 @@ pub(crate) const BATCH: u32 = 1_000;
 #[derive(Default, Clone)]
 pub(crate) struct Mailer {
     is_paused: bool,
+    is_paced: bool,
 }
 
 #[gristmill::grain]
@@ -20,6 +23,7 @@ impl Mailer {
     fn limit(&self, tenant: Option<u32>) -> JobLimit {
         match tenant {
             None if self.is_paused => JobLimit::new().concurrency(0),
+            None if self.is_paced => JobLimit::new().rate(50, Duration::from_secs(1)).concurrency(2),
             None => JobLimit::new(),
             Some(_) => JobLimit::new().concurrency(CONCURRENCY),
         }
@@ -29,6 +33,16 @@ impl Mailer {
         for _ in 0..copies {
             turn.send(turn.me().deliver(mail).queue(mail.tenant));
         }
+    }
+
+    pub(crate) fn enqueue_each(&mut self, turn: &Turn<Self>, mails: Vec<Mail>) {
+        for mail in mails {
+            self.enqueue(turn, mail, 1);
+        }
+    }
+
+    pub(crate) fn set_paced(&mut self, is_paced: bool) {
+        self.is_paced = is_paced;
     }
 
     pub(crate) fn set_paused(&mut self, is_paused: bool) {

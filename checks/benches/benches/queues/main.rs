@@ -2,14 +2,17 @@
 //!
 //! | `ONLY` | measurement |
 //! | --- | --- |
+//! | `cost` | the CPU time and the rows of a job, with few and with many tenants: see [`cost`] |
 //! | `drain` | how fast a backlog of ten tenants drains, compared with a hand-written [queue](table) |
 //! | `fairness with batches` | how long one tenant's job waits while another's backlog fills and drains: see [`fairness`] |
 //! | `fairness with durable calls` | the same if all jobs come from other grains, with `turn.send` |
 //!
 //! Each tenant has a limit of five jobs at a time. `DRAINED` (20000) and `BACKLOG` (1000000) are the numbers of jobs.
-//! The memory is that of the whole process, so select one case to measure it.
+//! The memory is that of the whole process, so select one case to measure it. `.ci/queues` adds the last release
+//! and River to `cost`, through `RELEASED` and `RIVER`.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
+mod cost;
 mod fairness;
 mod grains;
 mod table;
@@ -19,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use gristmill::storage::PostgresStorage;
 use gristmill::{ClusterActor, ClusterConfig, ClusterContext, Kind};
-use gristmill_benches::{alternating, repetitions, report, run, setting, wanted};
+use gristmill_benches::{alternating, argument, repetitions, report, run, setting, wanted};
 use gristmill_support::postgres::Server;
 use gristmill_support::wait::Wait;
 
@@ -70,6 +73,8 @@ async fn await_empty(mailer: &MailerClient) {
 
 async fn measure() {
     let server = Server::start_with("queues", "fsync=on max_connections=300").await.unwrap();
+    cost::measure(&server).await;
+
     let url = server.create("bench", "").await + "?sslmode=disable";
     let storage = PostgresStorage::connect(&url).await.unwrap();
     let config = ClusterConfig::builder("bench").storage(storage).request_timeout(TIMEOUT);
@@ -110,5 +115,8 @@ async fn measure() {
 }
 
 fn main() {
-    run(measure());
+    match argument() {
+        Some(argument) => run(cost::work(argument)),
+        None => run(measure()),
+    }
 }

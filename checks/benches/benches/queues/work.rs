@@ -5,11 +5,12 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 pub(crate) const TENANTS: u32 = 10;
+const MAX_TENANTS: usize = 1_000;
 pub(crate) const CONCURRENCY: usize = 5;
 
 /// The steps that have begun since the last [`check`], by tenant.
-pub(crate) static BEGUN: [AtomicU64; TENANTS as usize] = [const { AtomicU64::new(0) }; _];
-static IN_FLIGHT: [AtomicU64; TENANTS as usize] = [const { AtomicU64::new(0) }; _];
+pub(crate) static BEGUN: [AtomicU64; MAX_TENANTS] = [const { AtomicU64::new(0) }; _];
+static IN_FLIGHT: [AtomicU64; MAX_TENANTS] = [const { AtomicU64::new(0) }; _];
 static MAX_IN_FLIGHT: AtomicU64 = AtomicU64::new(0);
 
 #[gristmill::value]

@@ -10,8 +10,8 @@ use gristmill_support::pooler::Pooler;
 use gristmill_support::postgres::Server;
 use gristmill_support::target::Target;
 
-use crate::process;
 use crate::role::{self, Role};
+use gristmill_benches::process;
 
 pub(crate) struct Database {
     /// The server that the services connect to.

@@ -37,7 +37,6 @@ mod load;
 mod member;
 mod node;
 mod plain;
-mod process;
 mod restart;
 mod role;
 mod scaling;

@@ -20,8 +20,8 @@ use self::client::{Calls, Client};
 use crate::database::Database;
 use crate::http::{Argument, Connection, Request};
 use crate::load::loop_time;
-use crate::process;
 use crate::role::{self, Role};
+use gristmill_benches::process;
 
 /// The values of all rounds, by metric and unit.
 #[derive(Default)]

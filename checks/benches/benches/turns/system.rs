@@ -10,7 +10,9 @@ use crate::load::{Load, OPERATION_TIMEOUT, Pace, Workload};
 use crate::member::{Form, KIND, Settings};
 use crate::role::{self, Role};
 use crate::usage::Usage;
-use crate::{ACCOUNTS, plain, process};
+use gristmill_benches::process;
+
+use crate::{ACCOUNTS, plain};
 
 #[derive(Clone, Copy)]
 pub(crate) enum Service {

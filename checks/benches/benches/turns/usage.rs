@@ -5,7 +5,7 @@ use std::time::Instant;
 use gristmill_benches::OtherProcess;
 
 use crate::database::Database;
-use crate::process;
+use gristmill_benches::process;
 
 /// Cumulative resource usage at one time. CPU times are in microseconds.
 pub(crate) struct Usage {

@@ -391,6 +391,6 @@ async fn expiry_needs_one_commit_like_a_creation() {
 
     context.grain(("message", SUBJECT)).deactivate().await.unwrap();
     sleep(Duration::from_secs(5)).await;
-    // The record, the schedule, the reminders, and six ranges of rows.
-    assert_eq!(meter.take(), Cost { reads: 9, rows_read: 3, commits: 1, rows_written: 3 });
+    // The record, the schedule, the inbox, the reminders, and six ranges of rows.
+    assert_eq!(meter.take(), Cost { reads: 10, rows_read: 3, commits: 1, rows_written: 3 });
 }

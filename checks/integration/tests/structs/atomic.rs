@@ -24,6 +24,7 @@ use gristmill::pubsub::Topic;
 use gristmill::report::Wanted;
 use gristmill::storage::Sql;
 use gristmill::{CallError, ClusterContext, ErrorCode, GrainClient as _, GrainError, Kind, Turn, View};
+use gristmill_support::log::{capture_log, count_logged};
 use gristmill_testkit::{TestCluster, TestClusterBuilder};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -343,6 +344,13 @@ async fn scope_of_the_call_or_its_first_part_applies() {
     let on_part = |tenant| shop.context.atomically((b.add(1).with(TENANT, tenant), a.add(1))).once("key");
     assert_eq!([on_call(1).await, on_call(2).await], [Ok((1, 1)), Ok((2, 2))]);
     assert_eq!([on_part(1).await, on_part(3).await], [Ok((1, 1)), Ok((3, 3))]);
+
+    capture_log();
+    let on_later_part = |tenant| shop.context.atomically((b.add(1), a.add(1).with(TENANT, tenant))).once("key");
+    assert_eq!(on_later_part(4).with(TENANT, 4).await, Ok((4, 4)));
+    assert_eq!(count_logged("ignores the idempotency scope"), 0);
+    assert_eq!([on_later_part(5).await, on_later_part(6).await], [Ok((5, 5)), Ok((5, 5))]);
+    assert_ne!(count_logged("ignores the idempotency scope"), 0);
 }
 
 #[tokio::test(start_paused = true)]

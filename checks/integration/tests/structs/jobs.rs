@@ -5,6 +5,7 @@ mod late_steps;
 mod moves;
 mod operator_races;
 mod operators;
+mod scheduled;
 mod steps;
 mod waits;
 

@@ -98,7 +98,8 @@ impl Order {
     async fn pay_with_clock(job: &Job<Self>, bank: &Bank, cents: u64) {
         job.update("begin", |order, _| order.is_placed = true).await;
         let invoice = format!("invoice-{}", SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs());
-        job.step("charge", async |_| Ok(bank.charge(Some(invoice), cents).await)).await;
+        // A last step whose result is unused is not recorded, and two runs would then store the same.
+        let _charge = job.step("charge", async |_| Ok(bank.charge(Some(invoice), cents).await)).await;
     }
 
     pub(crate) fn place_in_parts(&mut self, turn: &Turn<Self>, cents: u64) {

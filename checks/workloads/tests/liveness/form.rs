@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gristmill::{CallError, ClusterContext};
 
-use crate::grains::{AccountClient, CrowdClient, MailerClient, SessionClient, TrackerClient};
+use crate::grains::{AccountClient, CrowdClient, MailerClient, QUEUES, SessionClient, TrackerClient};
 use crate::journal::CallId;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -154,7 +154,7 @@ impl Form {
             Self::Durable => account.notify(call).deadline(timeout).await,
             Self::Scheduled => account.remind(call).deadline(timeout).await,
             Self::Published => account.announce(call).deadline(timeout).await,
-            Self::Queued => MailerClient::new(context, "queue").enqueue(call).deadline(timeout).await,
+            Self::Queued => MailerClient::new(context, QUEUES).enqueue(call).deadline(timeout).await,
             Self::Read | Self::FirstRead => account.balance().deadline(timeout).await.map(drop),
             Self::WriteBehind => TrackerClient::new(context, name).track().deadline(timeout).await,
             Self::Hit(lazy) | Self::Miss(lazy) => match lazy {

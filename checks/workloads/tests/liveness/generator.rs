@@ -1,6 +1,8 @@
 //! Draws the scenario of a seed. It leaves out what no design could serve, and the known limitations of admission
 //! control. `docs/internals/workloads.md` lists both.
 
+mod tenants;
+
 use std::time::Duration;
 
 use gristmill_testkit::internal::Action;
@@ -82,6 +84,10 @@ pub(crate) fn draw(seed: u64) -> Scenario {
     };
     let callers = if random.random_ratio(1, 3) { Callers::Client } else { Callers::Member };
     let mut generator = Generator { random, scenario: Scenario::new(members, callers, speed) };
+    if seed.is_multiple_of(8) {
+        generator.add_tenants();
+        return generator.scenario;
+    }
     if seed % 8 == 2 {
         generator.add_deploy();
         generator.add_healthy_traffic();

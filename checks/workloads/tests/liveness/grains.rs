@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use gristmill::durable::{Job, JobLimit};
+use gristmill::durable::{Job, JobLimit, StepError};
 use gristmill::pubsub::Topic;
 use gristmill::storage::Sql;
 use gristmill::{CallError, Collection, Kind, Turn, View};
 use serde::{Deserialize, Serialize};
 
 use crate::journal::{CallId, Journal};
+use crate::scenario::{Behaviour, HealthyJob, Queues, SECOND};
 
 pub(crate) const TABLES: &str = "CREATE TABLE prices (cents INTEGER) STRICT";
 const QUERY: &str = "SELECT cents FROM prices";
@@ -17,6 +18,12 @@ const NEWS: Topic<CallId> = Topic::durable("news");
 
 /// The delay of a scheduled call.
 pub(crate) const DELAY: Duration = Duration::from_secs(1);
+
+/// The grain that runs the queued jobs, and the queue of the healthy ones.
+pub(crate) const QUEUES: &str = "queue";
+const HEALTHY_QUEUE: &str = "tenant";
+
+const LONG_SLEEP: Duration = Duration::from_secs(3 * 24 * 3_600);
 
 /// The changes that the job of an import makes. Each is several times as heavy as that of a call.
 const UPDATES: usize = 3;
@@ -93,13 +100,21 @@ impl Account {
 #[derive(Default, Clone, Serialize, Deserialize)]
 pub(crate) struct Mailer {
     received: u64,
+    queues: Queues,
 }
 
 #[gristmill::grain]
 impl Mailer {
     #[call(job_limit)]
-    fn limit(&self, _queue: Option<String>) -> JobLimit {
-        JobLimit::new().concurrency(20)
+    fn limit(&self, queue: Option<String>) -> JobLimit {
+        match (queue, self.queues.steps_per_second) {
+            (Some(_), Some(steps)) => JobLimit::new().concurrency(10).rate(steps, SECOND),
+            _ => JobLimit::new().concurrency(20),
+        }
+    }
+
+    pub(crate) fn configure(&mut self, queues: Queues) {
+        self.queues = queues;
     }
 
     pub(crate) fn listen(&mut self, turn: &Turn<Self>) {
@@ -117,15 +132,51 @@ impl Mailer {
     }
 
     pub(crate) fn enqueue(&mut self, turn: &Turn<Self>, call: CallId) {
-        turn.send(turn.me().deliver(call).queue("tenant"));
+        turn.send(turn.me().deliver(call, self.queues.healthy_jobs).queue(HEALTHY_QUEUE));
     }
 
-    async fn deliver(job: &Job<Self>, journal: &Journal, call: CallId) {
-        job.step("send", |_| async move {
+    pub(crate) fn enqueue_batch(&mut self, turn: &Turn<Self>, items: Vec<u32>, behaviour: Behaviour) {
+        let shares_queue = matches!(behaviour, Behaviour::Fail(_) | Behaviour::Poll(_));
+        for item in items {
+            turn.send(turn.me().misbehave(item, behaviour).queue(if shares_queue { HEALTHY_QUEUE } else { "batch" }));
+        }
+    }
+
+    async fn deliver(job: &Job<Self>, journal: &Journal, call: CallId, shape: HealthyJob) {
+        job.step("send", |step| async move {
+            if shape == HealthyJob::Retried && step.failures == 0 {
+                return Err(StepError::from("too many requests").retry_after(SECOND / 2));
+            }
             journal.complete(call);
             Ok(())
         })
         .await;
+        if shape == HealthyJob::Sleeping {
+            job.sleep("pause", LONG_SLEEP).await;
+        }
+    }
+
+    async fn misbehave(job: &Job<Self>, journal: &Journal, item: u32, behaviour: Behaviour) {
+        let send = async |_| {
+            journal.complete_import(&item.to_string());
+            match behaviour {
+                Behaviour::Fail(delay) => return Err(StepError::from("too many requests").retry_after(delay)),
+                Behaviour::Crash { one_in, after } if item.is_multiple_of(one_in) => {
+                    tokio::time::sleep(after).await;
+                    journal.crash().await;
+                }
+                _ => {}
+            }
+            Ok(())
+        };
+        loop {
+            job.step("send", &send).await;
+            match behaviour {
+                Behaviour::Sleep => job.sleep("pause", LONG_SLEEP).await,
+                Behaviour::Poll(pause) => job.sleep("pause", pause).await,
+                Behaviour::Fail(_) | Behaviour::Crash { .. } => return,
+            }
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gristmill::RequestError;
 use gristmill_testkit::World;
-use gristmill_testkit::internal::Internals as _;
+use gristmill_testkit::internal::{Action, Fault, Host, Internals as _};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -21,8 +21,10 @@ pub(crate) struct Journal {
 pub(crate) struct Records {
     origin: Duration,
     pub(crate) calls: Vec<Call>,
-    /// When each item of an import was done.
+    /// When each item of an import was done, or each job of a batch has made its first step.
     pub(crate) imported: BTreeMap<String, Duration>,
+    /// When a job has killed its process.
+    pub(crate) crashes: Vec<Duration>,
     pub(crate) deployed: Option<Deployed>,
     pub(crate) reports: Vec<Report>,
 }
@@ -93,6 +95,17 @@ impl Journal {
     pub(crate) fn complete_import(&self, item: &str) {
         let now = self.now();
         self.records().imported.entry(item.into()).or_insert(now);
+    }
+
+    /// Kills the calling process, which restarts at once.
+    pub(crate) async fn crash(&self) {
+        let Host::Member(member) = self.world.process().unwrap().host else { panic!("the client runs no job") };
+        let now = self.now();
+        if self.records().crashes.last() != Some(&now) {
+            self.records().crashes.push(now);
+            self.world.inject(Fault::new(Action::Crash, member, Duration::ZERO));
+        }
+        std::future::pending().await
     }
 
     pub(crate) fn complete_deploy(&self, spread_of_starts: Duration) {

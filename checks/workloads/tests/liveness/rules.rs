@@ -2,6 +2,7 @@
 
 mod calls;
 mod reports;
+mod tenants;
 mod work;
 
 use std::ops::Range;
@@ -9,11 +10,13 @@ use std::time::Duration;
 
 use crate::database::{QUERY_CONNECTIONS, Usage};
 use crate::journal::{Call, Records};
-use crate::scenario::{DEFAULT_TIMEOUT, Fault, FaultKind, NEVER, Scenario};
+use crate::scenario::{DEFAULT_TIMEOUT, Fault, FaultKind, NEVER, RECOVERY, Scenario};
 
 type Rule = fn(&Observed<'_>) -> Result<(), String>;
 
 const RULES: &[(&str, Rule)] = &[
+    ("crashes_are_bounded", tenants::crashes_are_bounded),
+    ("batch_runs_or_is_reported", tenants::batch_runs_or_is_reported),
     ("recovery", calls::recovery),
     ("no_harm", calls::no_harm),
     ("isolation", calls::isolation),
@@ -66,6 +69,11 @@ impl Observed<'_> {
         }
     }
 
+    /// Whether a job has killed its process during this time, or within a recovery before it.
+    fn has_crash(&self, during: Range<Duration>) -> bool {
+        self.records.crashes.iter().any(|crash| *crash <= during.end && during.start < *crash + RECOVERY)
+    }
+
     /// Whether a fault asks more of the database than it can do.
     fn exceeds_capacity(&self, fault: &Fault) -> bool {
         match fault.kind {
@@ -75,7 +83,7 @@ impl Observed<'_> {
                 queries * time.as_secs_f64() > (QUERY_CONNECTIONS * self.scenario.members) as f64
             }
             FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::Deploy(_) => false,
-            FaultKind::LockedTable(_) | FaultKind::LockedRows(_) => false,
+            FaultKind::LockedTable(_) | FaultKind::LockedRows(_) | FaultKind::Batch { .. } => false,
         }
     }
 }

@@ -16,16 +16,18 @@ use tokio::time::sleep;
 use crate::admin::AdminApi;
 use crate::database::{Database, LOCKED};
 use crate::form::{Flood, Form, Lazy};
-use crate::grains::{MailerClient, TABLES, WorkerClient, kinds};
+use crate::grains::{MailerClient, QUEUES, TABLES, WorkerClient, kinds};
 use crate::journal::{Call, Journal};
 use crate::rules::{self, Observed};
-use crate::scenario::{Arrivals, Callers, Deploy, FaultKind, NEVER, SECOND, Scenario, Stream, Traffic};
+use crate::scenario::{Arrivals, Behaviour, Callers, Deploy, FaultKind, NEVER, SECOND, Scenario, Stream, Traffic};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The durable calls that an import sends in one turn. Without jobs, it needs more to fill a distant database.
 const IMPORT_BATCH: usize = 5;
 const IMPORT_BATCH_WITHOUT_JOBS: usize = 20;
+
+const JOBS_PER_CALL: usize = 200;
 
 /// A stream has as many grains as it sends calls in this time, so that few calls share a commit.
 const GRAIN_INTERVAL: f64 = 1.5;
@@ -83,6 +85,9 @@ async fn perform<'a>(world: &World, scenario: &'a Scenario) -> Observed<'a> {
 
     let prepared = Arc::clone(&senders);
     on_callers(world, scenario, &client, async move |context| prepare(&context, &prepared).await).await;
+    if scenario.queues.steps_per_second.is_some() {
+        MailerClient::new(&client, QUEUES).configure(scenario.queues).await.unwrap();
+    }
     journal.begin_load();
     database.begin_load(world.elapsed(), &scenario.faults);
 
@@ -96,6 +101,10 @@ async fn perform<'a>(world: &World, scenario: &'a Scenario) -> Observed<'a> {
         FaultKind::Import { items, has_jobs } => {
             sleep(fault.period.start).await;
             import(&client, items, has_jobs).await;
+        }
+        FaultKind::Batch { jobs, behaviour } => {
+            sleep(fault.period.start).await;
+            enqueue_batch(&client, jobs, behaviour).await;
         }
         FaultKind::Deploy(Deploy { action, duration }) => {
             sleep(fault.period.start).await;
@@ -159,6 +168,16 @@ async fn import(context: &ClusterContext, items: u32, has_jobs: bool) {
     for batch in Vec::from_iter(0..items).chunks(size) {
         let key = batch[0].to_string();
         while importer.import(batch.to_vec(), has_jobs).once(key.clone()).await.is_err() {
+            sleep(SECOND).await;
+        }
+    }
+}
+
+async fn enqueue_batch(context: &ClusterContext, jobs: u32, behaviour: Behaviour) {
+    let mailer = MailerClient::new(context, QUEUES);
+    for batch in Vec::from_iter(0..jobs).chunks(JOBS_PER_CALL) {
+        let key = batch[0].to_string();
+        while mailer.enqueue_batch(batch.to_vec(), behaviour).once(key.clone()).await.is_err() {
             sleep(SECOND).await;
         }
     }

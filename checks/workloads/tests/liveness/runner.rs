@@ -52,10 +52,12 @@ fn shrink(mut scenario: Scenario, seed: u64, rule: &str) -> Scenario {
 }
 
 fn describe(scenario: &Scenario, outcome: &Outcome) -> String {
-    let Scenario { members, has_witness, warm_up, callers, speed, healthy, faults, .. } = scenario;
+    let Scenario { members, has_witness, warm_up, callers, speed, queues, healthy, faults, .. } = scenario;
     let violation = outcome.violation.iter().map(|it| format!("{}: {}", it.rule, it.message));
-    let setup =
-        format!("{members} members, witness: {has_witness}, warm-up: {warm_up:?}, callers on a {callers:?}, {speed:?}");
+    let setup = format!(
+        "{members} members, witness: {has_witness}, warm-up: {warm_up:?}, callers on a {callers:?}, {speed:?}, \
+         {queues:?}"
+    );
     let healthy = healthy.iter().map(|traffic| format!("{traffic:?}"));
     let faults = faults.iter().map(|fault| format!("{fault:?}"));
     let lines = violation.chain([setup]).chain(healthy).chain(faults).chain([outcome.timeline.clone()]);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use gristmill_testkit::internal::Action;
 use rand::{Rng, RngExt as _};
+use serde::{Deserialize, Serialize};
 
 use crate::form::{Form, Lazy};
 
@@ -27,6 +28,7 @@ pub(crate) struct Scenario {
     pub(crate) warm_up: Duration,
     pub(crate) callers: Callers,
     pub(crate) speed: Speed,
+    pub(crate) queues: Queues,
     pub(crate) healthy: Vec<Traffic>,
     pub(crate) faults: Vec<Fault>,
     pub(crate) length: Duration,
@@ -45,6 +47,23 @@ pub(crate) struct Speed {
     pub(crate) latency: Duration,
     /// A member's commits share transactions and end together, as on PostgreSQL.
     pub(crate) has_batches: bool,
+}
+
+#[derive(Debug, Default, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Queues {
+    /// The rate of each queue.
+    pub(crate) steps_per_second: Option<u32>,
+    pub(crate) healthy_jobs: HealthyJob,
+}
+
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum HealthyJob {
+    #[default]
+    Step,
+    /// It sleeps for days after its step.
+    Sleeping,
+    /// Its step succeeds at the second attempt.
+    Retried,
 }
 
 /// Calls that never wait for an answer before they continue.
@@ -90,6 +109,21 @@ pub(crate) enum FaultKind {
     Import { items: u32, has_jobs: bool },
     /// Members join or restart. The period is the time that this may take.
     Deploy(Deploy),
+    /// A tenant queues this many jobs in the grain that runs the healthy ones.
+    Batch { jobs: u32, behaviour: Behaviour },
+}
+
+/// What the jobs of a batch do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Behaviour {
+    /// They sleep for days after their step.
+    Sleep,
+    /// They are in the healthy queue, fail forever, and ask for a retry after this time.
+    Fail(Duration),
+    /// They are in the healthy queue, and repeat their step forever with this pause.
+    Poll(Duration),
+    /// One in this many kills its process, after its step has run for a time.
+    Crash { one_in: u32, after: Duration },
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -123,6 +157,7 @@ impl Scenario {
             warm_up: Duration::ZERO,
             callers,
             speed,
+            queues: Queues { steps_per_second: None, healthy_jobs: HealthyJob::Step },
             healthy: Vec::new(),
             faults: Vec::new(),
             length: Duration::ZERO,
@@ -206,7 +241,7 @@ impl Fault {
     pub(crate) const fn traffic(&self) -> Option<Traffic> {
         match self.kind {
             FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::LowCapacity(_) => None,
-            FaultKind::Import { .. } | FaultKind::Deploy(_) => None,
+            FaultKind::Import { .. } | FaultKind::Deploy(_) | FaultKind::Batch { .. } => None,
             FaultKind::SlowQueries { traffic, .. }
             | FaultKind::LockedTable(traffic)
             | FaultKind::LockedRows(traffic)
@@ -217,7 +252,7 @@ impl Fault {
     pub(crate) const fn traffic_mut(&mut self) -> Option<&mut Traffic> {
         match &mut self.kind {
             FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::LowCapacity(_) => None,
-            FaultKind::Import { .. } | FaultKind::Deploy(_) => None,
+            FaultKind::Import { .. } | FaultKind::Deploy(_) | FaultKind::Batch { .. } => None,
             FaultKind::SlowQueries { traffic, .. }
             | FaultKind::LockedTable(traffic)
             | FaultKind::LockedRows(traffic)

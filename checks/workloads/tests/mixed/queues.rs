@@ -6,13 +6,15 @@ mod rules;
 use std::ops::Range;
 use std::time::Duration;
 
-use gristmill::report::internal::{Inspector, Pause, PauseCommand};
+use gristmill::report::internal::{DiscardQueueCommand, Inspector, Pause, PauseCommand, QueueSelection};
 use gristmill::{ClusterIdentity, GrainRef};
+use gristmill_testkit::stored::{PendingWork, WorkKind};
 use tokio::time::sleep;
 
 use crate::caller::Caller;
 use crate::feature::{Feature, operation};
 use crate::grains::dispatcher::{DispatcherClient, Plan, Queue, Task};
+use crate::history::History;
 use crate::recorder::Moment;
 
 pub(crate) const FEATURE: Feature = Feature {
@@ -23,6 +25,7 @@ pub(crate) const FEATURE: Feature = Feature {
         operation!(delete_queues).rarity(4),
         operation!(pause_queue).rarity(4),
         operation!(pause_queue_as_operator).rarity(6),
+        operation!(discard_queue_as_operator).rarity(6),
         operation!(await_children).rarity(3),
     ],
     final_operations: &[operation!(resume_all_queues)],
@@ -54,6 +57,26 @@ struct Command {
 /// That command has succeeded.
 #[derive(Debug)]
 struct Commanded(Command);
+
+/// An operator is about to discard the operated queue of a dispatcher.
+#[derive(Debug, Clone)]
+struct Discarding {
+    dispatcher: &'static str,
+    started: Moment,
+}
+
+/// That has succeeded.
+#[derive(Debug)]
+struct Discarded(Discarding);
+
+/// Whether it may be the jobs of a queue that an operation has paused, and has failed to resume.
+pub(crate) fn may_be_paused(history: &History, work: &PendingWork) -> bool {
+    let commands = history.observed::<Command>().filter(|it| identity(it.dispatcher) == work.grain);
+    let pauses = commands.filter(|command| command.is_paused).count();
+    let replies = history.observed::<Commanded>().filter(|it| identity(it.0.dispatcher) == work.grain);
+    let resumptions = replies.filter(|reply| !reply.0.is_paused && reply.at < history.settled_at()).count();
+    work.kind == WorkKind::Job && resumptions < pauses
+}
 
 /// In a turn of their own grain, or as durable calls.
 async fn fill_queues(mut caller: Caller) {
@@ -105,6 +128,21 @@ async fn pause_queue_as_operator(mut caller: Caller) {
     send(&caller, target, tasks.iter().take(tasks.len() / 2).cloned().collect()).await;
     sleep(caller.random.milliseconds(0..2_000)).await;
     command(&caller, target, false).await;
+}
+
+async fn discard_queue_as_operator(mut caller: Caller) {
+    let dispatcher = caller.random.pick(&PERMANENT);
+    let tasks = tasks(&mut caller, dispatcher, &[Queue::Operated], 50..300);
+    send(&caller, dispatcher, tasks).await;
+    sleep(caller.random.milliseconds(0..100)).await;
+
+    let discarding = Discarding { dispatcher, started: caller.recorder.now() };
+    caller.recorder.record_and_note(discarding.clone());
+    let jobs = QueueSelection { queue: Some(Queue::Operated.name().into()) };
+    let command = DiscardQueueCommand { grain: identity(dispatcher), jobs };
+    if Inspector(caller.context.clone()).discard_queue(command).await.is_ok() {
+        caller.recorder.record_and_note(Discarded(discarding));
+    }
 }
 
 /// The parent and each child can be in any dispatcher. None is ordered, because a parent would block that queue.

@@ -1,6 +1,7 @@
 //! A grain whose limits a test sets, and the receiver of its steps.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
@@ -11,7 +12,7 @@ use gristmill::durable::{ChildError, Job, JobCall, JobLimit, StepContext, StepEr
 use gristmill::storage::Order;
 use gristmill::{ClusterContext, Kind, Turn, View};
 use gristmill_testkit::World;
-use gristmill_testkit::internal::{Action, Fault, Internals as _, run_once, seeds_or};
+use gristmill_testkit::internal::{Action, Fault, Host, Internals as _, ProcessId, run_once, seeds_or};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -56,6 +57,8 @@ pub(crate) enum Shape {
     /// Only a call of its own grain.
     Call,
     Refusing,
+    /// Its step kills its process, until the receiver is repaired.
+    Crashing,
     /// It deletes its grain in an update.
     Deleting,
     /// It awaits these children in a grain, for at most a time, and logs their results.
@@ -80,6 +83,9 @@ pub(crate) struct Request {
 pub(crate) struct Receiver {
     world: World,
     requests: Arc<Mutex<Vec<Request>>>,
+    /// The processes that steps have killed.
+    pub(crate) killed: Arc<Mutex<BTreeSet<ProcessId>>>,
+    pub(crate) is_repaired: Arc<AtomicBool>,
 }
 
 struct InFlight<'a>(&'a Receiver, usize);
@@ -166,7 +172,7 @@ impl Mailer {
         let step = async |name: &str| job.step(name, |step| receiver.receive(task, step)).await;
         let number = task.number;
         match &task.shape {
-            Shape::Step | Shape::Failing(..) => step("send").await,
+            Shape::Step | Shape::Failing(..) | Shape::Crashing => step("send").await,
             Shape::Sleeping(duration) => {
                 step("send").await;
                 job.sleep("pause", *duration).await;
@@ -256,7 +262,7 @@ pub(crate) fn tasks(queue: &str, numbers: std::ops::Range<u32>, duration: Durati
 
 impl Receiver {
     pub(crate) fn new(world: &World) -> Self {
-        Self { world: world.clone(), requests: Arc::default() }
+        Self { world: world.clone(), requests: Arc::default(), killed: Arc::default(), is_repaired: Arc::default() }
     }
 
     /// Those of a queue, or of the whole [`GRAIN`], in the order in which they have begun.
@@ -296,8 +302,18 @@ impl Receiver {
             Shape::Failing(failures, Some(delay)) if step.failures < failures => {
                 Err(StepError::from("too many requests").retry_after(delay))
             }
+            Shape::Crashing if !self.is_repaired.load(Ordering::Relaxed) => self.crash().await,
             _ => Ok(()),
         }
+    }
+
+    async fn crash<T>(&self) -> T {
+        let process = self.world.process().unwrap();
+        let Host::Member(member) = process.host else { panic!("the client runs no job") };
+        if self.killed.lock().unwrap().insert(process) {
+            self.world.inject(Fault::new(Action::Crash, member, Duration::ZERO));
+        }
+        std::future::pending().await
     }
 }
 

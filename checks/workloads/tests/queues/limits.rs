@@ -125,18 +125,6 @@ fn backlog_does_not_delay_the_first_job_of_another_queue() {
 }
 
 #[test]
-fn queue_that_keeps_failing_leaves_room_for_others() {
-    run(async |test| {
-        let failing = tasks("down", 0..1_200, MILLISECOND).into_iter();
-        test.enqueue(failing.map(|it| it.shaped(Shape::Failing(9, Some(HOUR)))).collect()).await;
-        test.await_requests("down", 1_000, 10 * SECOND).await;
-        test.enqueue(tasks("up", 2_000..2_050, MILLISECOND)).await;
-        test.await_requests("up", 50, 5 * SECOND).await;
-        assert_eq!(test.mailer.count(Some("down".into())).await.unwrap(), (200, 1_000));
-    });
-}
-
-#[test]
 fn higher_priority_gets_each_free_permit() {
     run(async |test| {
         test.set(GRAIN, &[Concurrency(2)]).await;

@@ -2,15 +2,20 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
 
 #[path = "../work/admin.rs"]
-#[expect(dead_code, reason = "these tests look for no problems")]
 mod admin;
 mod harness;
 
 mod backlog;
 mod children;
+mod discarding;
 mod faults;
+mod last_step;
+mod latency;
 mod limits;
 mod nesting;
 mod operators;
 mod other_features;
 mod pauses;
+mod poison;
+mod refused_children;
+mod tenants;

@@ -2,8 +2,9 @@
 //!
 //! Each member sends a [`MergeReport`] with its confirmations. The holder with the highest [`Precedence`] keeps its
 //! state, and the holders in other clusters lose theirs. A confirmation lists the grains for which its receiver
-//! outranks the sender, so one of any two holders sees the other. It decides at once, because another member may be slow
-//! to confirm. The owner sees all holders, and decides again before its first fetch. It may have joined during the merge.
+//! outranks the sender, so one of any two holders sees the other. It decides at once, because another member may be
+//! slow to confirm. The owner sees all holders, and decides again before its first fetch. It may have joined during the
+//! merge.
 //!
 //! A state may also have been out of service while the other cluster ran: its member has stalled, or its parcel has
 //! waited for a successor. It is then outdated if that cluster has run the grain at all. So the report also has the

@@ -28,10 +28,11 @@ use prost::Message as _;
 use crate::transaction::changes::{Changes, Entry};
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::retry;
+use crate::transaction::stored::child::DELETED;
 use crate::transaction::stored::commit::{RowChange, Rows};
 use crate::transaction::stored::format::StoredCall;
 use crate::transaction::stored::keys::{self, RowKind, Table, job_rows};
-use crate::transaction::stored::schema::{Cancellation, PendingChild};
+use crate::transaction::stored::schema::{Cancellation, DiscardedJobs, PendingChild};
 use crate::transaction::stored::subscription;
 
 /// The number of rows that are read from one range at a time.
@@ -45,6 +46,8 @@ pub(crate) struct Deletion {
     checks: BTreeMap<Bytes, DueCheck>,
     /// The queued jobs with these labels and lower numbers are cancelled, and so send no fallback.
     cancelled: BTreeMap<Bytes, u64>,
+    /// The same by the hash of their queue, for those that an operator has discarded.
+    discarded: BTreeMap<Bytes, u64>,
 }
 
 /// The commit requires the `D` row of each scheduled call, so that it fails if the call has moved. But a call may have
@@ -71,7 +74,7 @@ impl Deletion {
             ranges.push(Table::Due.of_slot(keys::slot(grain)));
         }
         let cancelled = labels.map(|label| (Bytes::copy_from_slice(&label), u64::MAX)).collect();
-        Self { ranges, checks: BTreeMap::new(), cancelled }
+        Self { ranges, checks: BTreeMap::new(), cancelled, discarded: BTreeMap::new() }
     }
 
     /// The ranges of the next scan. `None` once all rows are known.
@@ -120,7 +123,7 @@ impl Deletion {
             if Table::Inbox.has(&key) || Table::Schedule.has(&key) || key.starts_with(&jobs) || is_queued_job {
                 for entry in Entry::all(vec![(key, value)]) {
                     if needs_fallback(&entry, grain) {
-                        events.push(retry::reject(changes, &entry, "the grain was deleted".into(), now));
+                        events.push(retry::reject(changes, &entry, DELETED.into(), now));
                     } else if entry.is_scheduled() {
                         let due = keys::due(&entry.key, entry.call.next);
                         changes.put(due.clone(), RowChange::Remove);
@@ -140,6 +143,9 @@ impl Deletion {
                 if let Some(label) = key.strip_prefix(&*keys::jobs(grain, &[job_rows::CANCELLATION])) {
                     let end = Cancellation::decode(row.clone()).unwrap_or_default().end;
                     self.cancelled.entry(key.slice_ref(label)).or_insert(end);
+                } else if let Some(queue) = key.strip_prefix(&*keys::jobs(grain, &[job_rows::QUEUE])) {
+                    let end = DiscardedJobs::decode(row.clone()).unwrap_or_default().end;
+                    self.discarded.insert(key.slice_ref(queue), end);
                 }
             }
             RowKind::JobChild => {
@@ -149,7 +155,8 @@ impl Deletion {
             }
             RowKind::QueuedJob => {
                 let call = StoredCall::decode(row.clone()).unwrap_or_default();
-                return self.cancelled.get(call.label()).is_none_or(|end| keys::queued_number(key) >= *end);
+                let ends = [self.cancelled.get(call.label()), self.discarded.get(keys::queued_queue(key))];
+                return ends.into_iter().flatten().all(|end| keys::queued_number(key) >= *end);
             }
             _ => {}
         }

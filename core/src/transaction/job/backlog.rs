@@ -1,7 +1,7 @@
 //! The queued jobs of a grain. Only a row for each queue and for each pending cancellation is in memory.
 //!
 //! Each queued job has a *number*, which increases in the order of arrival. Its call is stored by queue and number, and
-//! an index entry by label and id. A turn cannot read either, so it only adds jobs and cancellations. Only a
+//! an index entry by label and id. A turn cannot read either, so it only adds jobs, cancellations and discards. Only a
 //! [round](super::round) removes them.
 //!
 //! A kind with limits queues each new job. Any other kind does so only while the grain has a backlog or a pause, and
@@ -20,6 +20,7 @@ use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 use rpds::RedBlackTreeMapSync;
 
+use super::map::TrackedMap;
 use super::schema::{Binding, Pause, QueueGroup, QueueSummary, StoredQueue};
 use super::turn::{JobError, JobTurn};
 use crate::transaction::stored::commit::RowChange;
@@ -30,6 +31,9 @@ use crate::work::concurrency::{MAX_CANCELLATIONS, MAX_QUEUES};
 
 /// The queues of open jobs can get a row too, beyond the limit for queued ones.
 pub(super) const MAX_QUEUE_ROWS: usize = 2 * MAX_QUEUES;
+
+/// A single crash after that of a poison message may be unrelated, and find jobs that only ran beside it.
+const CRASHES_UNTIL_PAUSE: u32 = 2;
 
 /// Stands in a row for the time since which the first job has waited: until a round has read it, or if it has none.
 pub(super) const UNREAD_TIME: u64 = 0;
@@ -42,15 +46,15 @@ pub struct QueueId(pub(super) [u8; 16]);
 /// The queues of a grain. A clone shares all that is unchanged.
 #[derive(Debug, Clone, Default)]
 pub struct Backlog {
-    pub(super) queues: RedBlackTreeMapSync<QueueId, StoredQueue>,
+    pub(super) queues: TrackedMap<QueueId, StoredQueue>,
     /// By label.
     pub(super) cancellations: RedBlackTreeMapSync<Bytes, Cancellation>,
     next_number: u64,
     length: u64,
     /// The number of rows that [operators see](StoredQueue::is_listed).
     listed: usize,
-    /// The number of an operator's commands in this activation.
-    pub(super) commands: u64,
+    /// Increases whenever a stored pause may have changed.
+    pub(super) pause_version: u64,
 }
 
 /// What the jobs of a queue wait for.
@@ -81,6 +85,11 @@ impl QueueId {
         name.map_or(Self::DEFAULT, |name| Self(hash_128(&[name.as_bytes()])))
     }
 
+    /// What an operator's command means: `None` is the whole grain.
+    pub(super) fn selected(name: Option<&str>) -> Self {
+        if name.is_some() { Self::of(name) } else { Self::GRAIN }
+    }
+
     /// The key of a queued job's call.
     pub(super) fn key(self, grain: &ClusterIdentity, number: u64) -> Bytes {
         keys::jobs(grain, &[job_rows::QUEUED, &self.0, &number.to_be_bytes()])
@@ -104,7 +113,7 @@ impl Backlog {
             backlog.next_number = backlog.next_number.max(queue.end);
             backlog.length = backlog.length.saturating_add(queue.length);
             backlog.listed += usize::from(queue.is_listed());
-            backlog.queues.insert_mut(QueueId(*id), queue);
+            backlog.queues.insert(QueueId(*id), queue);
         }
 
         let prefix = keys::jobs(grain, &[job_rows::CANCELLATION]);
@@ -134,13 +143,18 @@ impl Backlog {
         if queue == QueueId::GRAIN { self.length } else { self.queues.get(&queue).map_or(0, |queue| queue.length) }
     }
 
-    /// Whether an operator has paused exactly this queue, or the grain.
-    #[must_use]
-    pub fn is_paused(&self, queue: QueueId) -> bool {
-        self.queues.get(&queue).is_some_and(|queue| queue.is_paused)
+    /// The stored pause of exactly this queue, or of the grain.
+    pub(super) fn pause_of(&self, queue: QueueId) -> Option<Binding> {
+        self.queues.get(&queue)?.pause()
     }
 
-    pub(super) fn enqueue<S>(&mut self, call: &StoredCall, turn: &mut JobTurn<'_, S>) -> Result<(), JobError> {
+    /// `is_new` is set if the running turn has created the call.
+    pub(super) fn enqueue<S>(
+        &mut self,
+        call: &StoredCall,
+        is_new: bool,
+        turn: &mut JobTurn<'_, S>,
+    ) -> Result<(), JobError> {
         let queue = QueueId::of(call.queue());
         self.check_room(queue)?;
         let number = self.next_number;
@@ -155,8 +169,10 @@ impl Backlog {
         self.next_number = number.saturating_add(1);
 
         let entry = IndexEntry { queue, number, steps: call.job.as_ref().map_or(0, |job| job.steps) };
-        turn.put(queue.key(turn.grain, number), RowChange::Set(encoded(call)));
-        turn.put(keys::queued_label(turn.grain, call.label(), &call.id), RowChange::Set(entry.encode()));
+        turn.put(queue.key(turn.grain, number), RowChange::Add(encoded(call)));
+        // An insert is cheaper than an upsert, but a call that has been stored may have the id of a queued job.
+        let write = if is_new { RowChange::Add } else { RowChange::Set };
+        turn.put(keys::queued_label(turn.grain, call.label(), &call.id), write(entry.encode()));
         Ok(())
     }
 
@@ -187,13 +203,25 @@ impl Backlog {
 
     pub(super) fn pause<S>(&mut self, pause: &Pause, turn: &mut JobTurn<'_, S>) -> Result<(), JobError> {
         let name = pause.queue.as_deref();
-        let queue = if name.is_some() { QueueId::of(name) } else { QueueId::GRAIN };
+        let queue = QueueId::selected(name);
         if pause.is_paused {
             self.check_room(queue)?;
         }
         self.change(queue, name, turn, |row| row.is_paused = pause.is_paused);
-        self.commands += 1;
+        if !pause.is_paused {
+            // The default queue has no name by which it could be resumed.
+            self.change(QueueId::of(name), name, turn, StoredQueue::forget_crashes);
+        }
+        self.pause_version += 1;
         Ok(())
+    }
+
+    /// Discards the jobs that are queued now. A [round](super::round) removes them.
+    pub(super) fn discard<S>(&mut self, queue: QueueId, turn: &mut JobTurn<'_, S>) {
+        let selected = self.queues.keys().filter(|id| queue == QueueId::GRAIN || **id == queue);
+        for id in Vec::from_iter(selected.copied()) {
+            self.change(id, None, turn, |row| row.discarded_end = row.end);
+        }
     }
 
     /// Stores that a step has begun by this time, so that the next activation keeps the rate.
@@ -227,34 +255,37 @@ impl Backlog {
         self.length = self.length.saturating_sub(before.length).saturating_add(row.length);
         self.listed = self.listed - usize::from(before.is_listed()) + usize::from(row.is_listed());
         let key = keys::jobs(turn.grain, &[job_rows::QUEUE, &queue.0]);
-        if row.is_listed() || row.last_step > 0 {
+        if row.is_listed() || row.last_step > 0 || row.last_poison > 0 {
             turn.put(key, RowChange::Set(encoded(&row)));
-            self.queues.insert_mut(queue, row);
+            self.queues.insert(queue, row);
         } else {
             turn.put(key, RowChange::Clear);
-            self.queues.remove_mut(&queue);
+            self.queues.remove(&queue);
         }
     }
 
-    /// A queue's own pause comes first, because it outlasts that of the grain.
+    /// What the jobs of a queue wait for. A pause comes first, and that of the queue outlasts that of the grain.
     pub(super) fn binding_of(&self, queue: &StoredQueue) -> BindingLimit {
-        if queue.is_paused {
-            BindingLimit::of_queue(Binding::PausedByOperator)
-        } else if self.is_paused(QueueId::GRAIN) {
-            BindingLimit::of_grain(Binding::PausedByOperator)
-        } else if queue.binding() == Binding::PausedByOperator {
-            // The pause has just ended.
-            BindingLimit::default()
-        } else {
-            queue.binding_limit()
-        }
+        let unstored = StoredQueue::default();
+        let grain = self.queues.get(&QueueId::GRAIN).unwrap_or(&unstored);
+        let pauses = [queue.pause().map(BindingLimit::of_queue), grain.pause().map(BindingLimit::of_grain)];
+        // Version 0.1.5 also notes an operator's pause, which may have ended since.
+        let noted = [queue.binding_limit(), BindingLimit::of_grain(grain.binding())];
+        let mut noted = noted.into_iter().filter(|it| !matches!(it.limit, Binding::None | Binding::PausedByOperator));
+        let of_program = noted.clone().find(|it| it.limit.is_pause());
+        pauses.into_iter().flatten().next().or(of_program).or(noted.next()).unwrap_or_default()
     }
 
     pub(super) fn summary(&self) -> QueueSummary {
         let mut groups = Vec::new();
         for (id, queue) in self.queues.iter().filter(|(_, queue)| queue.is_listed()) {
+            let binding = self.binding_of(queue).limit;
+            // Any other limit of the grain shows in the groups of its queues.
+            if *id == QueueId::GRAIN && !binding.is_pause() {
+                continue;
+            }
             let group = QueueGroup {
-                binding: self.binding_of(queue).limit.into(),
+                binding: binding.into(),
                 queues: u64::from(*id != QueueId::GRAIN),
                 length: queue.length,
                 since: queue.since,
@@ -269,6 +300,12 @@ impl Backlog {
         let others = self.queues.size() - usize::from(self.queues.contains_key(&QueueId::GRAIN));
         let has_room = others < MAX_QUEUES || queue == QueueId::GRAIN || self.queues.contains_key(&queue);
         if has_room { Ok(()) } else { Err(JobError::TooManyQueues) }
+    }
+}
+
+impl Binding {
+    const fn is_pause(self) -> bool {
+        matches!(self, Self::Paused | Self::PausedByOperator | Self::LimitFailed | Self::Crashed)
     }
 }
 
@@ -289,7 +326,27 @@ impl StoredQueue {
 
     /// Whether it is of interest to operators, unlike a row that only keeps a rate.
     pub(super) const fn is_listed(&self) -> bool {
-        self.length > 0 || self.is_paused || self.binding != Binding::None as i32
+        self.length > 0 || self.pause().is_some() || self.binding != Binding::None as i32
+    }
+
+    pub(super) const fn pause(&self) -> Option<Binding> {
+        if self.later_crashes >= CRASHES_UNTIL_PAUSE {
+            Some(Binding::Crashed)
+        } else if self.is_paused {
+            Some(Binding::PausedByOperator)
+        } else {
+            None
+        }
+    }
+
+    /// Whether its first job may be one that an operator has discarded.
+    pub(super) const fn has_discarded_jobs(&self) -> bool {
+        self.length > 0 && self.start < self.discarded_end
+    }
+
+    pub(super) const fn forget_crashes(&mut self) {
+        self.last_poison = 0;
+        self.later_crashes = 0;
     }
 
     /// Notes that queued jobs are gone.

@@ -27,6 +27,7 @@ use super::waits::Deadlines;
 use crate::transaction::stored::commit::Rows;
 use crate::transaction::stored::format::{MAX_STEPS, StoredCall, hash_128};
 use crate::transaction::stored::keys;
+use crate::transaction::stored::schema::ChildJournal;
 use crate::wall_time;
 
 /// The total size of the names and results that a job may record. An attempt loads them all.
@@ -52,6 +53,8 @@ pub struct Journal {
     recorded: BTreeMap<StepKey, Record>,
     /// The indexes of the records that have started children.
     children: BTreeMap<StepKey, u32>,
+    /// How far the children had come whose records are void.
+    retried_children: BTreeMap<StepKey, ChildJournal>,
     uses: BTreeMap<String, u32>,
     /// The timeouts that have to be recorded before another step begins.
     timeouts: Vec<StepKey>,
@@ -122,6 +125,8 @@ impl Journal {
             let step = Step::decode(row)?;
             journal.reserve(&step);
             if call.job.as_ref().is_some_and(|job| job.void_steps.contains(&index)) {
+                let key = StepKey::of(&step);
+                journal.retried_children.extend(step.child.and_then(|child| Some((key, child.journal?))));
                 continue;
             }
             journal.refused.recorded(&step, index, None);
@@ -300,6 +305,11 @@ impl Journal {
         self.children.get(&StepKey::of(deadline)).copied()
     }
 
+    /// Takes the journal with which the child of this record resumes, after an operator's retry.
+    pub fn take_retried_child(&mut self, deadline: &Step) -> Option<ChildJournal> {
+        self.retried_children.remove(&StepKey::of(deadline))
+    }
+
     fn note_child(&mut self, record: &Step, index: u32) {
         if record.child.is_some() {
             self.children.insert(StepKey::of(record), index);
@@ -385,6 +395,12 @@ impl Journal {
     #[must_use]
     pub const fn has_room(&self) -> bool {
         self.steps < MAX_STEPS
+    }
+
+    /// The size of the names and results of all records.
+    #[must_use]
+    pub const fn size(&self) -> usize {
+        self.bytes
     }
 
     /// Counts a step that is about to be recorded. Returns false if it exceeds a limit.

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use gristmill_messages::ClusterIdentity;
 
 use super::backlog::QueueId;
-use super::schema::{Binding, ListedQueue};
+use super::schema::{Binding, ListedQueue, StoredQueue};
 use super::table::Jobs;
 
 impl Jobs {
@@ -24,12 +24,12 @@ impl Jobs {
     /// Lists the whole grain, and then its queues by name. The default queue is the first of them.
     #[must_use]
     pub fn list_queues(&self, grain: &ClusterIdentity) -> Vec<ListedQueue> {
-        let is_paused = self.backlog.is_paused(QueueId::GRAIN);
-        let binding = if is_paused { Binding::PausedByOperator } else { Binding::None };
+        let is_paused = self.backlog.pause_of(QueueId::GRAIN).is_some();
+        let of_grain = self.backlog.binding_of(&StoredQueue::default());
         let idle = ListedQueue {
             grain: grain.clone(),
-            binding: binding.into(),
-            is_bound_by_grain: is_paused,
+            binding: of_grain.limit.into(),
+            is_bound_by_grain: of_grain.is_of_grain,
             ..ListedQueue::default()
         };
 
@@ -42,7 +42,7 @@ impl Jobs {
                 since: Some(row.since).filter(|since| *since > 0),
                 binding: binding.limit.into(),
                 is_bound_by_grain: binding.is_of_grain,
-                is_paused: row.is_paused,
+                is_paused: row.pause().is_some(),
                 ..idle.clone()
             };
             queues.insert(row.name.as_deref(), listed);
@@ -71,7 +71,7 @@ impl Jobs {
 /// The entry of a grain shows the limit of the queue that most needs an operator's attention.
 fn urgency(queue: &ListedQueue) -> u8 {
     match queue.binding() {
-        Binding::LimitFailed => 5,
+        Binding::LimitFailed | Binding::Crashed => 5,
         Binding::PausedByOperator => 4,
         Binding::OpenJobs | Binding::Paused => 3,
         Binding::None => 0,

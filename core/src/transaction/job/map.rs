@@ -1,45 +1,50 @@
-//! The map in which a grain keeps its jobs. Each snapshot has a version of it, so a clone shares all that is unchanged.
+//! The map in which a grain keeps its jobs, or its queues. Each snapshot has a version of it, so a clone shares all
+//! that is unchanged.
 
 use core::ops::Deref;
 
 use rpds::{ListSync, RedBlackTreeMapSync};
-
-use super::message::JobId;
 
 /// The number of changes that even a small map lists.
 const MIN_LISTED: usize = 4;
 
 /// A persistent map that lists the keys of its latest changes.
 #[derive(Debug, Clone)]
-pub(super) struct JobMap<J> {
-    jobs: RedBlackTreeMapSync<JobId, J>,
+pub(super) struct TrackedMap<K: Ord, V> {
+    entries: RedBlackTreeMapSync<K, V>,
     /// The newest first. It is cleared when it is as long as the map, which then costs no more to read than the list.
-    changed: ListSync<JobId>,
+    changed: ListSync<K>,
     changes: u64,
 }
 
-impl<J: Clone> JobMap<J> {
-    pub(super) fn insert(&mut self, id: JobId, job: J) {
-        self.jobs.insert_mut(id.clone(), job);
-        self.list_change(id);
+impl<K: Ord + Clone, V: Clone> TrackedMap<K, V> {
+    pub(super) fn insert(&mut self, key: K, value: V) {
+        self.entries.insert_mut(key.clone(), value);
+        self.list_change(key);
     }
 
-    pub(super) fn remove(&mut self, id: &JobId) {
-        if self.jobs.remove_mut(id) {
-            self.list_change(id.clone());
+    pub(super) fn remove(&mut self, key: &K) {
+        if self.entries.remove_mut(key) {
+            self.list_change(key.clone());
         }
     }
 
     /// The caller [lists](Self::list_change) its change if that matters.
-    pub(super) fn get_mut(&mut self, id: &JobId) -> Option<&mut J> {
-        self.jobs.get_mut(id)
+    pub(super) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        self.entries.get_mut(key)
     }
 
-    pub(super) fn list_change(&mut self, id: JobId) {
-        if self.changed.len() >= self.jobs.size().max(MIN_LISTED) {
+    pub(super) fn list_change(&mut self, key: K) {
+        if self.changed.len() >= self.entries.size().max(MIN_LISTED) {
             self.changed = ListSync::new_sync();
         }
-        self.changed.push_front_mut(id);
+        self.changed.push_front_mut(key);
+        self.changes += 1;
+    }
+
+    /// Makes each reader of the changes look at all entries.
+    pub(super) fn change_all(&mut self) {
+        self.changed = ListSync::new_sync();
         self.changes += 1;
     }
 
@@ -50,22 +55,22 @@ impl<J: Clone> JobMap<J> {
 
     /// The keys that have changed since an earlier version had this many [`changes`](Self::changes). `None` if the list
     /// does not reach back that far.
-    pub(super) fn changed_since(&self, changes: u64) -> Option<impl Iterator<Item = &JobId>> {
+    pub(super) fn changed_since(&self, changes: u64) -> Option<impl Iterator<Item = &K>> {
         let count = usize::try_from(self.changes.checked_sub(changes)?).ok()?;
         (count <= self.changed.len()).then(|| self.changed.iter().take(count))
     }
 }
 
-impl<J> Default for JobMap<J> {
+impl<K: Ord, V> Default for TrackedMap<K, V> {
     fn default() -> Self {
-        Self { jobs: RedBlackTreeMapSync::new_sync(), changed: ListSync::new_sync(), changes: 0 }
+        Self { entries: RedBlackTreeMapSync::new_sync(), changed: ListSync::new_sync(), changes: 0 }
     }
 }
 
-impl<J> Deref for JobMap<J> {
-    type Target = RedBlackTreeMapSync<JobId, J>;
+impl<K: Ord, V> Deref for TrackedMap<K, V> {
+    type Target = RedBlackTreeMapSync<K, V>;
 
     fn deref(&self) -> &Self::Target {
-        &self.jobs
+        &self.entries
     }
 }

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use gristmill_messages::MemberId;
 
-use super::schema::{OtherWaits, Pause};
+use super::schema::{OtherWaits, Pause, QueueSelection};
 use crate::transaction::stored::format::StoredCall;
 use crate::transaction::stored::schema::ChildOutcome;
 
@@ -132,7 +132,7 @@ pub struct Message {
     #[prost(message, required, tag = "3")]
     pub position: Position,
     /// What the sender asks for.
-    #[prost(oneof = "Request", tags = "4, 5, 6, 7, 8, 9, 10, 12, 13, 17, 19, 20")]
+    #[prost(oneof = "Request", tags = "4, 5, 6, 7, 8, 9, 10, 12, 13, 17, 19, 20, 24")]
     pub request: Option<Request>,
     /// With [`Request::Failed`], the [ids](Step::id) of the steps whose work has begun and not succeeded.
     #[prost(fixed64, repeated, tag = "11")]
@@ -158,6 +158,9 @@ pub struct Message {
     /// With [`Request::Returned`], the JSON of a child job's result.
     #[prost(bytes = "bytes", optional, tag = "23")]
     pub result: Option<Bytes>,
+    /// With [`Request::Rejected`], the records of a child job, if its answer has room for all of them.
+    #[prost(bytes = "bytes", repeated, tag = "25")]
+    pub records: Vec<Bytes>,
 }
 
 /// The refusals at which an attempt has stopped, and which an operator's retry asks again.
@@ -210,6 +213,9 @@ pub enum Request {
     /// An operator pauses or resumes jobs.
     #[prost(message, tag = "20")]
     Pause(Pause),
+    /// An operator discards the queued and the open jobs.
+    #[prost(message, tag = "24")]
+    DiscardQueue(QueueSelection),
 }
 
 /// See [`Request::Heartbeat`].
@@ -239,10 +245,19 @@ pub struct Reply {
 }
 
 impl Message {
+    /// Whether it only stores that a step has finished. The end of a job may stand for the record of its last step.
+    #[must_use]
+    pub const fn is_record(&self) -> bool {
+        matches!((&self.request, &self.divergence), (Some(Request::Record(_)), _) | (Some(Request::Returned(())), None))
+    }
+
     /// Whether it is a command, and has no runner.
     #[must_use]
     pub const fn is_from_operator(&self) -> bool {
-        matches!(self.request, Some(Request::Discard(()) | Request::EndWait(_) | Request::Pause(_)))
+        matches!(
+            self.request,
+            Some(Request::Discard(()) | Request::EndWait(_) | Request::Pause(_) | Request::DiscardQueue(_))
+        )
     }
 }
 

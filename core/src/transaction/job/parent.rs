@@ -7,6 +7,10 @@
 //! The answer and the cancellation are durable calls, so they can cross. A late answer is dropped, and does not create
 //! a deleted parent again. A deletion of the child's grain is a failure for the parent, unless the child returns `()`
 //! and has no step left.
+//!
+//! A child that refuses leaves no row. Its answer carries its records instead, so that an operator's retry of the
+//! parent can start it again under the same id. It then resumes like a dead letter, and repeats no step that has
+//! succeeded.
 
 use alloc::boxed::Box;
 
@@ -40,11 +44,12 @@ impl Jobs {
         let child = PendingChild { grain: call.target(), id: id.clone(), record: encoded(record) };
         self.children.add(parent, index, child, turn)?;
 
-        let call = StoredCall { id, job_depth, ..*call }.into_child(turn.grain, parent, index);
+        let mut call = StoredCall { id, job_depth, ..*call }.into_child(turn.grain, parent, index);
         if !call.is_for(turn.grain) {
             turn.send(call);
             return Ok(());
         }
+        turn.restore_steps(&mut call);
         self.open_child(call, turn)
     }
 

@@ -101,13 +101,15 @@ impl Runners {
                 }
                 (Some(_), true) | (None, false) => continue,
             };
-            let next = match job.progress.runner.filter(|runner| *runner != self.me) {
-                Some(other) => {
+            let next = match (job.progress.runner, jobs.next_attempt(job, now)) {
+                (Some(other), _) if other != self.me => {
                     plan.needs_wake_up |= self.loss(other, now, is_alive).is_some();
                     wall_time::after(now, HEARTBEAT_INTERVAL)
                 }
-                None if job.progress.retry_at > now => job.progress.retry_at,
-                None => {
+                (None, None) => continue,
+                (None, Some(time)) if time > now => time,
+                (Some(_), _) if job.progress.retry_at > now => job.progress.retry_at,
+                _ => {
                     plan.start.push(id.clone());
                     continue;
                 }
@@ -121,7 +123,7 @@ impl Runners {
     pub fn are_all_waiting(&self, jobs: &Jobs, waits_until: impl Fn(&JobId) -> Option<u64>, now: u64) -> bool {
         jobs.jobs.iter().all(|(id, job)| {
             let resumes_at = match job.progress.runner {
-                None => waits_until(id).or(Some(job.progress.retry_at)),
+                None => waits_until(id).or(jobs.next_attempt(job, now)).or(Some(u64::MAX)),
                 Some(runner) => waits_until(id).filter(|_| runner == self.me),
             };
             resumes_at.is_some_and(|time| time > wall_time::after(now, WAKE_INTERVAL))
@@ -142,8 +144,9 @@ impl Runners {
     ) {
         let now = turn.now;
         let mut first = if jobs.backlog.is_pending() { backlog_until.unwrap_or(now) } else { u64::MAX };
-        let before: Vec<_> = jobs.jobs.iter().map(|(id, job)| (id.clone(), job.progress)).collect();
-        for (id, progress) in before {
+        let before =
+            Vec::from_iter(jobs.iter().map(|job| (job.call.id.clone(), job.progress, jobs.next_attempt(job, now))));
+        for (id, progress, next_attempt) in before {
             let other = progress.runner.filter(|runner| *runner != self.me);
             let waits = waits_until(&id).filter(|end| *end > wall_time::after(now, WAKE_INTERVAL));
             match other.and_then(|other| self.loss(other, now, is_alive)) {
@@ -154,7 +157,7 @@ impl Runners {
                 }
                 None => {}
             }
-            let next_attempt = if progress.runner.is_none() { progress.retry_at } else { now };
+            let next_attempt = if progress.runner.is_none() { next_attempt.unwrap_or(u64::MAX) } else { now };
             first = first.min(waits.unwrap_or(next_attempt));
         }
         jobs.schedule_wake_up(Some(first).filter(|first| *first > wall_time::after(now, WAKE_INTERVAL)), turn);

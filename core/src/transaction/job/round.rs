@@ -1,4 +1,4 @@
-//! Opens queued jobs, and removes cancelled ones.
+//! Opens queued jobs, and removes those that are cancelled or discarded.
 //!
 //! A *round* is planned from a stored snapshot, reads its rows outside of any turn, and is then stored by one turn. An
 //! activation has one round at a time, and nothing else removes a queued job. So the rows still exist in that turn, and
@@ -21,14 +21,14 @@ use crate::transaction::row_read::RowScan;
 use crate::transaction::stored::commit::{RowChange, Rows};
 use crate::transaction::stored::format::StoredCall;
 use crate::transaction::stored::keys;
-use crate::transaction::stored::schema::Cancellation;
+use crate::transaction::stored::schema::{Cancellation, ChildOutcome};
 use crate::work::concurrency::MAX_TOTAL_JOBS;
 
 /// What one turn does with the queues.
 #[derive(Debug, Default)]
 pub struct Round {
-    /// That of the limits for which it was planned.
-    pub(super) version: u64,
+    /// That of the oldest limits with which it may have been planned.
+    pub(super) version: Option<u64>,
     pub(super) openings: Vec<Opening>,
     pub(super) removals: Vec<Removal>,
     pub(super) notes: Vec<Note>,
@@ -41,9 +41,9 @@ pub(super) struct Opening {
     /// The start and the length of the queue in the snapshot.
     pub(super) start: u64,
     pub(super) length: u64,
-    pub(super) count: usize,
-    /// The number of those that the limits in its turn allow.
-    pub(super) room: usize,
+    /// The number of jobs that it may remove from the queue, and the number of those that it may open.
+    pub(super) max_removed: usize,
+    pub(super) max_opened: usize,
     pub(super) jobs: Vec<QueuedJob>,
 }
 
@@ -72,6 +72,10 @@ pub(super) struct Note {
     pub(super) binding: BindingLimit,
     /// The time of a last step that no longer delays another.
     pub(super) expired_step: Option<u64>,
+    /// The same for the rejection of a poison message.
+    pub(super) expired_poison: Option<u64>,
+    /// The queue has no job, so a pause for crashes ends.
+    pub(super) is_unused: bool,
 }
 
 impl Round {
@@ -84,7 +88,7 @@ impl Round {
     /// What has to be read for [`set_rows`](Self::set_rows).
     #[must_use]
     pub fn scans(&self, grain: &ClusterIdentity) -> Vec<RowScan> {
-        let calls = |it: &Opening| RowScan { keys: it.queue.keys_from(grain, it.start), limit: it.count + 1 };
+        let calls = |it: &Opening| RowScan { keys: it.queue.keys_from(grain, it.start), limit: it.max_removed + 1 };
         let entries = |it: &Removal| {
             let start = keys::queued_label(grain, &it.label, &it.cancellation.next_id);
             RowScan { keys: start..keys::behind(&keys::queued_label(grain, &it.label, &[])), limit: it.limit }
@@ -106,7 +110,7 @@ impl Round {
     /// The jobs that it may open, in their order within each queue.
     pub(super) fn jobs(&self) -> impl Iterator<Item = (&JobId, QueueId)> {
         self.openings.iter().flat_map(|opening| {
-            let calls = opening.jobs.iter().take(opening.count).flat_map(|job| &job.call);
+            let calls = opening.jobs.iter().take(opening.max_opened).flat_map(|job| &job.call);
             calls.map(|call| (&call.id, opening.queue))
         })
     }
@@ -129,32 +133,36 @@ impl Jobs {
         for removal in round.removals {
             self.remove_cancelled(removal, turn);
         }
-        for Note { queue, name, binding, expired_step } in round.notes {
+        for Note { queue, name, binding, expired_step, expired_poison, is_unused } in round.notes {
+            let resumes = is_unused && self.is_paused_for_crashes(queue);
             self.backlog.change(queue, name.as_deref(), turn, |row| {
                 row.set_binding(binding.limit);
                 row.is_bound_by_grain = binding.is_of_grain;
                 if expired_step == Some(row.last_step) {
                     row.last_step = 0;
                 }
+                if resumes || expired_poison == Some(row.last_poison) {
+                    row.forget_crashes();
+                }
             });
+            self.backlog.pause_version += u64::from(resumes);
         }
         self.watch(turn);
     }
 
     fn open_queued<S>(&mut self, opening: Opening, turn: &mut JobTurn<'_, S>) {
-        let Opening { queue, mut start, length, count, room, jobs } = opening;
-        if self.backlog.queues.get(&queue).is_none_or(|row| row.start != start) {
-            return;
-        }
+        let Opening { queue, mut start, length, max_removed, max_opened, jobs } = opening;
+        let Some(row) = self.backlog.queues.get(&queue).filter(|row| row.start == start) else { return };
+        let discarded = jobs.iter().take(max_removed).take_while(|job| job.number < row.discarded_end).count();
         // Rows that were deleted by hand would otherwise be read again without end.
-        let mut gone = if jobs.len() <= count { length.saturating_sub(jobs.len() as u64) } else { 0 };
+        let mut gone = if jobs.len() <= max_removed { length.saturating_sub(jobs.len() as u64) } else { 0 };
 
-        let count = room.min(MAX_TOTAL_JOBS.saturating_sub(self.jobs.size()));
+        let count = max_removed.min(discarded + max_opened.min(MAX_TOTAL_JOBS.saturating_sub(self.jobs.size())));
         let mut jobs = jobs.into_iter();
-        for job in jobs.by_ref().take(count) {
+        for (position, job) in jobs.by_ref().take(count).enumerate() {
             start = job.number.saturating_add(1);
             gone += 1;
-            self.dequeue(job, turn);
+            self.dequeue(job, position < discarded, turn);
         }
         let next = jobs.next();
         self.backlog.change(queue, None, turn, |row| {
@@ -166,14 +174,22 @@ impl Jobs {
         });
     }
 
-    fn dequeue<S>(&mut self, QueuedJob { key, number, call }: QueuedJob, turn: &mut JobTurn<'_, S>) {
+    fn dequeue<S>(
+        &mut self,
+        QueuedJob { key, number, call }: QueuedJob,
+        is_discarded: bool,
+        turn: &mut JobTurn<'_, S>,
+    ) {
         let call = match call {
             Ok(call) => call,
             Err(value) => return quarantine(key, value, turn),
         };
         turn.put(key, RowChange::Remove);
         turn.put(keys::queued_label(turn.grain, call.label(), &call.id), RowChange::Clear);
-        if self.backlog.is_cancelled(&call, number) {
+        if is_discarded && let Some(answer) = call.answer(ChildOutcome::default(), turn.now) {
+            turn.send(answer);
+        }
+        if is_discarded || self.backlog.is_cancelled(&call, number) {
             turn.clear_steps(&call.id, call.job.as_ref().map_or(0, |job| job.steps));
         } else {
             self.open(call, turn);

@@ -17,13 +17,15 @@
 //! | --- | --- | --- |
 //! | the task for rounds, after every other change and at [`RoundPlan::next`] | `plan`, and `expect` before the turn | stored |
 //! | the supervisor, for each attempt | `add` and `remove` | |
-//! | an attempt that is in no step, or whose step is not polled | `settle` or `revoke` | |
+//! | an attempt that is in no step, only waits, or whose step is not polled | `settle`, `suspend` or `revoke` | |
 //! | a step | `request`, and then `withdraw`, or `begin` and `finish` | |
 //! | a step, before `begin` | `agrees_with`, and if that fails `update_limits` | pending, and then stored |
 //! | each turn that changes jobs | `store_steps` | its own |
 //! | the wake-up, which schedules itself for the earliest result | `waits_until` and `idle_until` | its own |
 
+mod agenda;
 mod limit;
+mod notes;
 mod planning;
 mod queue;
 mod ranking;
@@ -31,24 +33,26 @@ mod ranking;
 mod tests;
 
 use alloc::collections::BTreeMap;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
+use self::agenda::{Agenda, Observed};
 pub use self::limit::Limit;
 use self::limit::{Meter, Micros, micros};
 pub use self::planning::RoundPlan;
-use self::queue::{Attempt, Queue};
+use self::queue::{Attempt, Queue, Stage};
 use self::ranking::Ranking;
 use super::backlog::QueueId;
-use super::message::{JobId, Runner};
+use super::message::JobId;
 use super::schema::Binding;
 use super::table::Jobs;
 use super::turn::JobTurn;
 
 /// How soon a grain that waits for a limit is woken in any case, because a deploy may have changed the limit.
 pub const RECHECK_INTERVAL: Duration = Duration::from_secs(10 * 60);
+
+/// A queue is [fast](Scheduler::is_fast) if two of its steps can begin within this time.
+const FAST_STEPS: Duration = Duration::from_secs(2);
 
 /// The permits of one activation.
 #[derive(Debug)]
@@ -63,12 +67,12 @@ pub struct Scheduler {
     virtual_time: Micros,
     /// The times of the last steps under a rate, until a stored snapshot has them.
     unstored_steps: BTreeMap<QueueId, u64>,
-    /// That of all queues in the last plan.
+    /// That of all queues since the last full review.
     lowest_priority: i32,
     /// When the last round with notes was planned.
     last_notes: Micros,
-    /// The number of changes that the open jobs had in the last plan.
-    planned_changes: u64,
+    agenda: Agenda,
+    observed: Observed,
 }
 
 /// The limits in one snapshot.
@@ -105,10 +109,10 @@ impl Limits<'_> {
     }
 
     fn of(&self, queue: QueueId, name: Option<&str>) -> Result<Limit, Binding> {
-        match queue {
-            _ if self.jobs.backlog.is_paused(queue) => Err(Binding::PausedByOperator),
-            QueueId::DEFAULT => Ok(Limit::NONE),
-            _ => (self.method)(name).ok_or(Binding::LimitFailed),
+        match self.jobs.backlog.pause_of(queue) {
+            Some(pause) => Err(pause),
+            None if queue == QueueId::DEFAULT => Ok(Limit::NONE),
+            None => (self.method)(name).ok_or(Binding::LimitFailed),
         }
     }
 
@@ -142,17 +146,19 @@ impl Default for Scheduler {
             unstored_steps: BTreeMap::new(),
             lowest_priority: 0,
             last_notes: 0,
-            planned_changes: 0,
+            agenda: Agenda::default(),
+            observed: Observed::default(),
         }
     }
 }
 
 impl Scheduler {
     /// Notes that an attempt of a job in this queue has begun.
-    pub fn add(&mut self, job: &JobId, queue: Option<&str>) {
+    pub fn add(&mut self, job: &JobId, queue: Option<&str>, is_retry: bool, now: Duration) {
         let id = QueueId::of(queue);
         self.queues.entry(id).or_insert_with(|| Queue::new(queue));
         self.add_to(job, id);
+        self.change(job, micros(now), |attempt| attempt.stage = if is_retry { Stage::Retry } else { attempt.stage });
     }
 
     /// Forgets an attempt that has ended.
@@ -165,12 +171,28 @@ impl Scheduler {
 
     /// Notes that an attempt needs no permit for now, so that its queue opens another job.
     pub fn settle(&mut self, job: &JobId, now: Duration) {
-        self.change(job, micros(now), |attempt| attempt.is_new = false);
+        self.change(job, micros(now), |attempt| {
+            if attempt.stage == Stage::New {
+                attempt.stage = Stage::Running;
+            }
+        });
+    }
+
+    /// Notes that an attempt waits for a time, a condition or a child.
+    pub fn suspend(&mut self, job: &JobId, now: Duration) {
+        self.change(job, micros(now), |attempt| attempt.stage = Stage::Resumed);
     }
 
     /// Asks for a grant, unless the attempt has one or has already asked.
     pub fn request(&mut self, job: &JobId, now: Duration) {
-        self.change(job, micros(now), |attempt| attempt.has_request = true);
+        self.sequence += 1;
+        let last = self.sequence;
+        self.change(job, micros(now), |attempt| {
+            if attempt.stage == Stage::Resumed && !attempt.has_request {
+                attempt.seniority = last;
+            }
+            attempt.has_request = true;
+        });
     }
 
     /// Withdraws the request, and returns its grant. Other steps of the attempt have to ask again.
@@ -204,6 +226,7 @@ impl Scheduler {
 
         self.sequence += 1;
         queue.last_grant = self.sequence;
+        queue.is_retry_next = self.attempts.get(&job).is_some_and(|attempt| attempt.stage != Stage::Retry);
         self.virtual_time = self.virtual_time.max(queue.used);
         queue.used = self.virtual_time;
         queue.meter.grant(now);
@@ -240,6 +263,13 @@ impl Scheduler {
         self.grain.pause().is_some() || self.queue_of(job).is_none_or(|(_, queue)| queue.meter.pause().is_some())
     }
 
+    /// Whether the steps of an attempt's queue may follow each other so closely that none should wait for a commit.
+    #[must_use]
+    pub fn is_fast(&self, job: &JobId, now: Duration) -> bool {
+        let is_fast = |meter: &Meter| meter.second_step(micros(now)) <= micros(now + FAST_STEPS);
+        is_fast(&self.grain) && self.queue_of(job).is_some_and(|(_, queue)| is_fast(&queue.meter))
+    }
+
     /// Uses the grant, immediately before the work of a step. Without one, or if the limits no longer allow the step,
     /// the attempt keeps waiting. Otherwise its other steps have to ask again.
     pub fn begin(&mut self, job: &JobId, now: Duration) -> Option<BegunStep> {
@@ -254,7 +284,7 @@ impl Scheduler {
         self.unstored_steps.extend(meter.begin(now).map(|time| (attempt.queue, time)));
         self.unstored_steps.extend(self.grain.begin(now).map(|time| (QueueId::GRAIN, time)));
         self.change(job, now, |it| {
-            *it = Attempt { is_new: false, has_request: false, has_grant: false, steps: it.steps + 1, ..*it };
+            *it = Attempt { stage: Stage::Running, has_request: false, has_grant: false, steps: it.steps + 1, ..*it };
         });
         Some(BegunStep { revocations: attempt.revocations })
     }
@@ -281,6 +311,7 @@ impl Scheduler {
             limits.update(&mut queue.meter, id, queue.name.as_deref());
             limits.update(&mut self.grain, QueueId::GRAIN, None);
             self.rank(id, micros(now));
+            self.agenda.changed.insert(id);
         }
     }
 
@@ -342,6 +373,7 @@ impl Scheduler {
         queue.count(job, before, *attempt, now);
         before.count_change(*attempt, &mut self.grain);
         self.rank(before.queue, now);
+        self.agenda.changed.insert(before.queue);
     }
 
     fn rank(&mut self, id: QueueId, now: Micros) {
@@ -350,53 +382,10 @@ impl Scheduler {
             self.ranking.set(&mut queue.place, next);
         }
     }
-
-    /// Takes note of a stored snapshot: its limits, its open jobs, and the claims of other runners.
-    fn observe(&mut self, limits: Limits<'_>, me: Runner, now: Micros) {
-        let jobs = limits.jobs;
-        self.planned_changes = jobs.jobs.changes();
-        let is_gone = |(job, it): &(&JobId, &Attempt)| it.is_new && !it.has_request && jobs.get(job).is_none();
-        for job in Vec::from_iter(self.attempts.iter().filter(is_gone).map(|(job, _)| job.clone())) {
-            self.remove(&job, Duration::from_micros(now));
-        }
-
-        // The numbers of open jobs, and of foreign claims.
-        let mut counts = BTreeMap::<QueueId, (usize, usize)>::new();
-        for job in jobs.iter() {
-            let is_foreign = job.progress.runner.is_some_and(|runner| runner != me);
-            let (open, foreign) = counts.entry(job.queue).or_default();
-            *open += 1;
-            *foreign += usize::from(is_foreign);
-            self.queues.entry(job.queue).or_insert_with(|| Queue::new(job.call.queue()));
-        }
-        for (id, row) in jobs.backlog.queues.iter().filter(|(id, _)| **id != QueueId::GRAIN) {
-            counts.entry(*id).or_default();
-            self.queues.entry(*id).or_insert_with(|| Queue::new(row.name.as_deref()));
-        }
-
-        let stored_step = |id: &QueueId| jobs.backlog.queues.get(id).map_or(0, |row| row.last_step);
-        self.unstored_steps.retain(|id, time| !(*time..=now / 1_000).contains(&stored_step(id)));
-        self.queues.retain(|id, it| it.attempts > 0 || counts.contains_key(id) || self.unstored_steps.contains_key(id));
-        for (id, queue) in &mut self.queues {
-            let (open, foreign) = counts.get(id).copied().unwrap_or_default();
-            limits.update(&mut queue.meter, *id, queue.name.as_deref());
-            queue.meter.observe(open, foreign, stored_step(id), now);
-            let next = queue.next_place(*id, now);
-            self.ranking.set(&mut queue.place, next);
-        }
-        self.lowest_priority = self.queues.values().map(|queue| queue.meter.limit().priority).min().unwrap_or_default();
-        limits.update(&mut self.grain, QueueId::GRAIN, None);
-        let foreign = counts.values().map(|(_, foreign)| foreign).sum();
-        self.grain.observe(jobs.jobs.size(), foreign, stored_step(&QueueId::GRAIN), now);
-    }
-
-    fn name_of(&self, id: QueueId) -> Option<String> {
-        self.queues.get(&id)?.name.clone()
-    }
 }
 
 /// Increases with each change that can affect a limit. Both terms only grow between the stored snapshots of an
 /// activation.
 const fn version(jobs: &Jobs, revision: u64) -> u64 {
-    revision + jobs.backlog.commands
+    revision + jobs.backlog.pause_version
 }

@@ -15,9 +15,10 @@ use prost::Message as _;
 use super::backlog::{Backlog, MAX_QUEUE_ROWS, QueueId};
 use super::children::Children;
 use super::failures::{CRASHED, FailingJob, Failures};
-use super::map::JobMap;
+use super::head_start::CrashingJobs;
+use super::map::TrackedMap;
 use super::message::{Divergence, JobId, Message, Position, Refusals, Request, Runner, Step};
-use super::schema::Pause;
+use super::schema::{Pause, QueueSelection};
 use super::turn::{JobError, JobTurn};
 use crate::placement::memory::estimate_jobs;
 use crate::transaction::batch::turn::Outgoing;
@@ -30,7 +31,6 @@ use crate::transaction::stored::keys;
 use crate::transaction::stored::schema::ChildOutcome;
 use crate::wall_time;
 use crate::work::concurrency::{MAX_CANCELLATIONS, MAX_CHILDREN, MAX_TOTAL_JOBS, has_room_for_job};
-use crate::work::poison::{self, AfterCrash};
 use crate::work::retry::{backoff, before_fallback, has_expired};
 
 /// The backoff of a held job stops growing at this many failures, so that it resumes within a minute of a deploy.
@@ -46,9 +46,10 @@ const ROW_BYTES: usize = 400;
 #[derive(Debug, Clone, Default)]
 pub struct Jobs {
     /// Those that are open.
-    pub(super) jobs: JobMap<StartedJob>,
+    pub(super) jobs: TrackedMap<JobId, StartedJob>,
     pub(super) backlog: Backlog,
     pub(super) children: Children,
+    pub(super) crashing: CrashingJobs,
     /// The kind has limits, so each new job is queued.
     is_limited: bool,
     /// This activation has scheduled the wake-up within [`WAKE_INTERVAL`](super::WAKE_INTERVAL), and it has not run
@@ -87,9 +88,12 @@ pub(crate) struct Progress {
     /// The number of its runners that have crashed since the last step.
     #[prost(uint32, tag = "5")]
     pub(crate) deaths: u32,
+    /// Its last attempt has ended with one of these crashes. Version 0.1.5 drops it.
+    #[prost(bool, tag = "6")]
+    pub(super) has_crashed: bool,
     /// Its last attempt has diverged, and it waits for another version.
     #[prost(bool, tag = "14")]
-    is_held: bool,
+    pub(super) is_held: bool,
 }
 
 /// The result of validating the request of a runner.
@@ -118,15 +122,18 @@ impl Jobs {
     pub fn load(grain: &ClusterIdentity, rows: Rows) -> Result<Self, JobError> {
         let rows = BTreeMap::from_iter(rows);
         let calls = keys::prefixed(keys::jobs(grain, &[b"C"]));
-        let mut jobs = JobMap::default();
+        let mut jobs = TrackedMap::default();
+        let mut crashing = CrashingJobs::default();
         for (key, row) in rows.range(calls) {
             let job = StartedJob::decode(grain, row, &rows).ok_or_else(|| JobError::malformed(key))?;
+            crashing.update(None, job.as_crashing(job.progress));
             jobs.insert(job.call.id.clone(), job);
         }
         let argument_bytes = jobs.values().map(|job| job.call.message.len()).sum();
         let backlog = Backlog::load(grain, &rows)?;
         let children = Children::load(grain, &rows)?;
-        Ok(Self { jobs, has_queue_call: backlog.is_pending(), backlog, children, argument_bytes, ..Self::default() })
+        let has_queue_call = backlog.is_pending();
+        Ok(Self { jobs, backlog, children, crashing, has_queue_call, argument_bytes, ..Self::default() })
     }
 
     /// Sets whether the kind has limits.
@@ -221,14 +228,19 @@ impl Jobs {
     ///
     /// # Errors
     /// The grain has too many jobs or queues.
-    pub fn start<S>(&mut self, call: StoredCall, turn: &mut JobTurn<'_, S>) -> Result<(), JobError> {
+    pub fn start<S>(&mut self, mut call: StoredCall, turn: &mut JobTurn<'_, S>) -> Result<(), JobError> {
+        turn.restore_steps(&mut call);
+        self.open_or_queue(call, false, turn)
+    }
+
+    fn open_or_queue<S>(&mut self, call: StoredCall, is_new: bool, turn: &mut JobTurn<'_, S>) -> Result<(), JobError> {
         if self.may_be_awaited_by_its_queue(&call) {
             return self.open_child(call, turn);
         }
         // The open jobs of a kind without limits may wait for a nested one, so that must not be queued behind others.
         let may_open = !self.backlog.is_pending() || call.job_depth > 0 && self.has_room(&call);
         if self.is_limited || !may_open {
-            self.backlog.enqueue(&call, turn)?;
+            self.backlog.enqueue(&call, is_new, turn)?;
             self.watch(turn);
         } else if self.has_room(&call) {
             self.open(call, turn);
@@ -244,8 +256,22 @@ impl Jobs {
     /// The grain has too many queues.
     pub fn pause<S>(&mut self, pause: &Pause, turn: &mut JobTurn<'_, S>) -> Result<(), JobError> {
         self.backlog.pause(pause, turn)?;
+        // A pause for crashes has also kept attempts from starting.
+        self.jobs.change_all();
         self.schedule_wake_up(None, turn);
         Ok(())
+    }
+
+    /// Ends the open jobs now, and the queued ones in the next rounds. None sends its fallback.
+    fn discard_queue<S>(&mut self, selection: &QueueSelection, turn: &mut JobTurn<'_, S>) {
+        let queue = QueueId::selected(selection.queue.as_deref());
+        self.backlog.discard(queue, turn);
+        let open = self.iter().filter(|job| queue == QueueId::GRAIN || job.queue == queue);
+        for job in Vec::from_iter(open.map(|job| job.call.id.clone())) {
+            self.answer(&job, ChildOutcome::default(), turn);
+            self.discard(&job, turn);
+        }
+        self.schedule_wake_up(None, turn);
     }
 
     fn has_room(&self, call: &StoredCall) -> bool {
@@ -258,13 +284,16 @@ impl Jobs {
         let steps = call.job.as_ref().map_or(0, |job| job.steps);
         let progress = Progress {
             position: Position { steps, failures: 0 },
-            runner: turn.may_run.then_some(turn.me),
+            runner: (turn.may_run && !self.holds_back(QueueId::of(call.queue()), turn.now)).then_some(turn.me),
             ..Progress::default()
         };
-        turn.put(keys::jobs(turn.grain, &[b"C", &id]), RowChange::Set(encoded(&call)));
-        self.argument_bytes = self.argument_bytes - self.argument_bytes_of(&id) + call.message.len();
-        self.jobs.insert(id.clone(), StartedJob::new(call, progress, None));
-        self.change(&id, turn, |_| {});
+        let write = if self.jobs.contains_key(&id) { RowChange::Set } else { RowChange::Add };
+        turn.put(keys::jobs(turn.grain, &[b"C", &id]), write(encoded(&call)));
+        turn.put(keys::jobs(turn.grain, &[b"P", &id]), write(encoded(&progress)));
+        self.forget(&id);
+        self.argument_bytes += call.message.len();
+        self.jobs.insert(id, StartedJob::new(call, progress, None));
+        self.watch(turn);
     }
 
     /// Begins a turn that runs on behalf of a job, so that the jobs which it leads to are nested in this one.
@@ -283,7 +312,7 @@ impl Jobs {
             let is_meant = |job: &StartedJob| position.failures == 0 || still_fails(job);
             return if self.jobs.get(job).is_some_and(is_meant) { Admission::New } else { Admission::Stale };
         }
-        if matches!(request, Some(Request::Round(()) | Request::Pause(_))) {
+        if matches!(request, Some(Request::Round(()) | Request::Pause(_) | Request::DiscardQueue(_))) {
             return Admission::New;
         }
         if matches!(request, Some(Request::EndWait(_))) {
@@ -324,10 +353,13 @@ impl Jobs {
                 });
             }
             Some(Request::Returned(()) | Request::Discard(())) => {
-                self.answer(&job, ChildOutcome { result: message.result, error: None }, turn);
+                self.answer(&job, ChildOutcome { result: message.result, ..ChildOutcome::default() }, turn);
                 self.discard(&job, turn);
             }
-            Some(Request::Rejected(error)) => self.reject(&job, error, message.refusals.unwrap_or_default(), turn),
+            Some(Request::DiscardQueue(selection)) => self.discard_queue(&selection, turn),
+            Some(Request::Rejected(error)) => {
+                self.reject(&job, error, message.refusals.unwrap_or_default(), message.records, turn);
+            }
             Some(Request::Failed(error)) => self.fail(error, message, turn),
             Some(Request::Recovered(())) => self.reset_failures(&job, turn),
             // The record is replaced, because a new one would move the position under the job's running steps.
@@ -338,8 +370,7 @@ impl Jobs {
             }
             Some(Request::Heartbeat(heartbeat)) => {
                 for record in heartbeat.records {
-                    let is_record = record.runner == runner && matches!(record.request, Some(Request::Record(_)));
-                    if is_record && self.admit(&record, turn.me) == Admission::New {
+                    if record.runner == runner && record.is_record() && self.admit(&record, turn.me) == Admission::New {
                         self.apply(record, turn);
                     }
                 }
@@ -354,21 +385,6 @@ impl Jobs {
             }
             Some(Request::Round(()) | Request::Pause(_)) | None => {}
         }
-    }
-
-    /// Frees a job whose runner has crashed. A job that crashes its process is treated like such a durable call.
-    pub(super) fn recover<S>(&mut self, job: &JobId, turn: &mut JobTurn<'_, S>) {
-        let deaths = self.jobs.get(job).map_or(0, |job| job.progress.deaths).saturating_add(1);
-        let retry_at = match poison::after_crash(job, deaths) {
-            AfterCrash::Retry => 0,
-            AfterCrash::Pause(backoff) => wall_time::after(turn.now, backoff),
-            AfterCrash::Reject => {
-                let error = "DEADLY: it has repeatedly crashed its process".into();
-                return self.reject(job, error, Refusals::default(), turn);
-            }
-        };
-        let failing_since = self.jobs.get(job).and_then(StartedJob::failing).map_or(turn.now, |job| job.since);
-        self.change(job, turn, |old| *old = Progress { runner: None, deaths, retry_at, failing_since, ..*old });
     }
 
     /// Begins the turn of a wake-up that is a scheduled call. If an operator has run it early, all backoffs end.
@@ -409,7 +425,7 @@ impl Jobs {
         for call in take(&mut turn.transaction.calls) {
             let call = match call {
                 Outgoing::Send(call) if call.job.is_some() && call.is_for(turn.grain) => {
-                    changed.get_or_insert_with(|| self.clone()).start(call, turn)?;
+                    changed.get_or_insert_with(|| self.clone()).open_or_queue(call, true, turn)?;
                     continue;
                 }
                 Outgoing::Cancel(label, _) if changed.as_ref().unwrap_or(self).may_have_label(&label) => {
@@ -439,10 +455,14 @@ impl Jobs {
     }
 
     pub(super) fn change<S>(&mut self, id: &JobId, turn: &mut JobTurn<'_, S>, change: impl FnOnce(&mut Progress)) {
-        let Some(StartedJob { progress, .. }) = self.jobs.get_mut(id) else { return };
-        let before = *progress;
-        change(progress);
-        turn.put(keys::jobs(turn.grain, &[b"P", id]), RowChange::Set(encoded(progress)));
+        let Some(job) = self.jobs.get_mut(id) else { return };
+        let before = job.progress;
+        change(&mut job.progress);
+        let progress = job.progress;
+        turn.put(keys::jobs(turn.grain, &[b"P", id]), RowChange::Set(encoded(&progress)));
+        if self.crashing.update(job.as_crashing(before), job.as_crashing(progress)) {
+            self.jobs.change_all();
+        }
         // A plan depends on nothing else, so a step needs no new one.
         if progress.runner != before.runner || progress.retry_at != before.retry_at {
             self.jobs.list_change(id.clone());
@@ -478,8 +498,14 @@ impl Jobs {
         }
     }
 
-    fn argument_bytes_of(&self, id: &JobId) -> usize {
-        self.jobs.get(id).map_or(0, |job| job.call.message.len())
+    /// Removes a job from memory.
+    fn forget(&mut self, id: &JobId) {
+        let Some(job) = self.jobs.get(id) else { return };
+        self.argument_bytes -= job.call.message.len();
+        if self.crashing.update(job.as_crashing(job.progress), None) {
+            self.jobs.change_all();
+        }
+        self.jobs.remove(id);
     }
 
     fn labelled(&self, label: &[u8]) -> impl Iterator<Item = &JobId> {
@@ -502,7 +528,7 @@ impl Jobs {
         let is_released = progress.is_held && !is_held;
         let failing_since = if position.failures == 0 || is_released { now } else { progress.failing_since };
         if !is_held && !has_open_calls && call.has_fallback() && has_expired(failing_since, now) {
-            self.reject(id, error, Refusals::default(), turn);
+            self.reject(id, error, Refusals::default(), Vec::new(), turn);
             return;
         }
 
@@ -524,7 +550,7 @@ impl Jobs {
         self.is_watched = false;
         let retry_at = wall_time::after(now, backoff);
         self.change(id, turn, |old| {
-            *old = Progress { position, runner: None, retry_at, failing_since, is_held, ..*old }
+            *old = Progress { position, runner: None, retry_at, failing_since, is_held, has_crashed: false, ..*old }
         });
     }
 
@@ -537,13 +563,22 @@ impl Jobs {
         });
     }
 
-    fn reject<S>(&mut self, id: &JobId, error: String, refusals: Refusals, turn: &mut JobTurn<'_, S>) {
+    /// `records` are those of a child, for its answer.
+    pub(super) fn reject<S>(
+        &mut self,
+        id: &JobId,
+        error: String,
+        refusals: Refusals,
+        records: Vec<Bytes>,
+        turn: &mut JobTurn<'_, S>,
+    ) {
         let Some(StartedJob { call, progress, .. }) = self.jobs.get(id) else { return };
         let steps = progress.position.steps;
         let mut call = StoredCall { refusals: refusals.answers, ..StoredCall::clone(call) };
         let job = call.job.get_or_insert_default();
         job.steps = steps;
         job.void_steps.extend(refusals.steps);
+        job.records = records;
 
         let (replacement, event) = retry::replace(call, error, turn.now);
         turn.transaction.events.push(event);
@@ -572,8 +607,7 @@ impl Jobs {
         }
         self.children.cancel(id, turn);
         self.end_claim(id, self.jobs.get(id).and_then(|job| job.progress.runner), turn);
-        self.argument_bytes -= self.argument_bytes_of(id);
-        self.jobs.remove(id);
+        self.forget(id);
         for row in [b"C", b"P"] {
             turn.put(keys::jobs(turn.grain, &[row, id]), RowChange::Clear);
         }

@@ -56,7 +56,7 @@ impl Grain {
         change(&mut self.jobs, turn);
         for (key, change) in transaction.rows {
             match change {
-                RowChange::Set(value) => self.rows.insert(key, value),
+                RowChange::Set(value) | RowChange::Add(value) => self.rows.insert(key, value),
                 _ => self.rows.remove(&key),
             };
         }

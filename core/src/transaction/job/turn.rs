@@ -7,7 +7,7 @@ use gristmill_messages::ClusterIdentity;
 
 use super::message::Runner;
 use crate::transaction::batch::turn::{Outgoing, Transaction};
-use crate::transaction::stored::commit::RowChange;
+use crate::transaction::stored::commit::{RowChange, put_row};
 use crate::transaction::stored::format::{MAX_STEPS, StoredCall};
 use crate::transaction::stored::keys;
 use crate::work::concurrency::{MAX_CANCELLATIONS, MAX_CHILDREN, MAX_JOBS, MAX_QUEUES, MAX_TOTAL_JOBS};
@@ -64,11 +64,19 @@ impl<S> JobTurn<'_, S> {
     /// the limits of a turn.
     pub(super) fn put(&mut self, key: Bytes, change: RowChange) {
         self.transaction.changes = self.transaction.changes.max(1);
-        self.transaction.rows.insert(key, change);
+        put_row(&mut self.transaction.rows, key, change);
     }
 
     pub(super) fn send(&mut self, call: StoredCall) {
         self.transaction.calls.push(Outgoing::Send(call));
+    }
+
+    /// Stores the records with which a child resumes, if it has any.
+    pub(super) fn restore_steps(&mut self, call: &mut StoredCall) {
+        let records = call.job.as_mut().map(|job| core::mem::take(&mut job.records));
+        for (index, record) in (0..MAX_STEPS).zip(records.into_iter().flatten()) {
+            self.put(keys::step(self.grain, &call.id, index), RowChange::Set(record));
+        }
     }
 
     /// Removes the records of a job.

@@ -1,6 +1,7 @@
 //! Prepares and commits the first batch of the pipeline, and handles the outcome.
 
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem::take;
 
@@ -9,12 +10,14 @@ use gristmill_messages::ClusterIdentity;
 use super::{Machine, Out, Status, Waiter};
 use crate::transaction::batch::deletion;
 use crate::transaction::batch::pipeline::{Batch, BatchKind, BatchPhase, Cause};
-use crate::transaction::changes::{Changes, Entry, Stored};
+use crate::transaction::changes::{Changes, Entry, ScheduleChange, Stored};
 use crate::transaction::delivery::schedule;
 use crate::transaction::interface::{CommitError, Effect, Environment, Event, Load, Scan};
 use crate::transaction::outcome::{CallEvent, TurnOutcome, Verdict};
 use crate::transaction::recovery;
+use crate::transaction::series::Series;
 use crate::transaction::stored::commit::{Appended, RowChange, Rows, Write};
+use crate::transaction::stored::format::StoredCall;
 use crate::transaction::stored::keys;
 
 impl<C, S: Clone, E: Clone> Machine<C, S, E> {
@@ -291,8 +294,13 @@ impl<W, S> Batch<W, S> {
                 if ends_series {
                     cancelled_runs.push(keys::paired(&entry.key));
                 }
+                let was_unknown = change.stored == Stored::Unknown;
                 change.stored = Stored::Read(Some(entry.call.next));
+                change.replaced.extend(was_unknown.then_some(entry.call));
             }
+        }
+        for method in self.changes.schedule.values_mut().filter_map(displaced_job) {
+            self.events.push(CallEvent::JobReplaced { grain: grain.clone(), method });
         }
         for change in self.changes.schedule.values_mut().filter(|change| change.stored == Stored::Unknown) {
             change.stored = Stored::Read(None);
@@ -305,4 +313,15 @@ impl<W, S> Batch<W, S> {
             self.changes.cancel(key, None);
         }
     }
+}
+
+/// The method of a job that a change has replaced by one for another queue. A queue is no part of a job's id.
+fn displaced_job(change: &mut ScheduleChange) -> Option<String> {
+    let job = |call: &StoredCall| match Series::of(call) {
+        Some(Series { call, .. }) => Some((call.job?.queue, call.method)),
+        None => Some((call.job.as_ref()?.queue.clone(), call.method.clone())),
+    };
+    let replaced = take(&mut change.replaced);
+    let (queue, _) = job(change.new.as_ref()?)?;
+    replaced.iter().filter_map(job).find(|(other, _)| *other != queue).map(|(_, method)| method)
 }

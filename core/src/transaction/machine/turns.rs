@@ -419,7 +419,9 @@ impl Calls {
     pub(super) fn awaited_time(&self) -> Option<u64> {
         let call = self.schedule.reader.next().filter(|_| !self.schedule.reader.is_marked())?;
         let is_ordered = call.failures == 0 && call.runs_user_code();
-        (is_ordered && self.inbox.may_precede(call.due)).then_some(call.due)
+        // An operator may have run it early.
+        let due = call.due.min(call.next);
+        (is_ordered && self.inbox.may_precede(due)).then_some(due)
     }
 
     pub(super) fn has_next(&self) -> bool {

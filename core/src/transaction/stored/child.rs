@@ -12,7 +12,10 @@ use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
 use super::format::{CHILD, StoredCall, encoded, hash_128};
-use super::schema::{ChildMessage, ChildOutcome, PendingChild};
+use super::schema::{ChildJournal, ChildMessage, ChildOutcome, PendingChild};
+
+/// The error of the calls and jobs that the deletion of their grain rejects.
+pub(crate) const DELETED: &str = "the grain was deleted";
 
 /// The name of a job, given the method of a call that may be a child.
 ///
@@ -44,6 +47,25 @@ impl StoredCall {
         self
     }
 
+    /// Makes a child continue where it has failed.
+    pub fn resume(&mut self, journal: ChildJournal) {
+        let job = self.job.get_or_insert_default();
+        job.steps = u32::try_from(journal.records.len()).unwrap_or(u32::MAX);
+        job.void_steps = journal.void_steps;
+        job.records = journal.records;
+    }
+
+    /// The outcome of a child that is rejected. It cannot resume without all of its records, or in a deleted grain.
+    pub(crate) fn failure(&self, error: &str) -> ChildOutcome {
+        let job = self.job.as_deref().filter(|job| job.records.len() == job.steps as usize && error != DELETED);
+        let journal = job.map(|job| ChildJournal {
+            records: job.records.clone(),
+            void_steps: job.void_steps.clone(),
+            refusals: self.refusals.clone(),
+        });
+        ChildOutcome { journal, ..ChildOutcome::failed(error.into()) }
+    }
+
     /// The answer to its parent, if it is a child.
     pub(crate) fn answer(&self, outcome: ChildOutcome, now: u64) -> Option<Self> {
         let answer = self.or.as_deref().filter(|_| self.is_child())?;
@@ -54,12 +76,12 @@ impl StoredCall {
 
 impl ChildOutcome {
     pub(crate) const fn failed(error: String) -> Self {
-        Self { result: None, error: Some(error) }
+        Self { result: None, error: Some(error), journal: None }
     }
 
     /// Of a child that has no step left when its grain is deleted. It has not returned, so only `()` is known.
     pub(crate) fn deleted() -> Self {
-        Self { result: Some(Bytes::from_static(b"null")), error: Some("the grain was deleted".into()) }
+        Self { result: Some(Bytes::from_static(b"null")), ..Self::failed(DELETED.into()) }
     }
 }
 

@@ -1,9 +1,12 @@
 //! The changes that a storage backend commits.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
+
+use super::keys;
 
 /// Keys and values, as a scan returns them.
 pub type Rows = Vec<(Bytes, Bytes)>;
@@ -57,6 +60,17 @@ pub enum RowChange {
     Set(Bytes),
     /// Deletes the row if it exists.
     Clear,
+}
+
+/// Adds a change to those of a commit, in place of an earlier one of that row.
+///
+/// A job may end and start again in one commit. The row that it inserts then still exists.
+pub(crate) fn put_row(rows: &mut BTreeMap<Bytes, RowChange>, key: Bytes, change: RowChange) {
+    let change = match change {
+        RowChange::Add(value) if keys::is_job_row(&key) && rows.contains_key(&key) => RowChange::Set(value),
+        other => other,
+    };
+    rows.insert(key, change);
 }
 
 /// The order in which rows are read.

@@ -146,6 +146,10 @@ pub struct StoredJob {
     /// The name of its queue. `None` for the default queue. Version 0.1.4 drops it.
     #[prost(string, optional, tag = "4")]
     pub queue: Option<String>,
+    /// The records of a child that has failed, which travel with it instead of staying in rows. Version 0.1.5 drops
+    /// them.
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub records: Vec<Bytes>,
 }
 
 /// The trace context of a [`StoredCall`], apart from its `traceparent`.

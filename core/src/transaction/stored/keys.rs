@@ -163,6 +163,10 @@ pub fn jobs(grain: &ClusterIdentity, rest: &[&[u8]]) -> Bytes {
     with_grain(b"J", grain, rest)
 }
 
+pub(crate) fn is_job_row(key: &[u8]) -> bool {
+    key.starts_with(b"J")
+}
+
 /// The rows of the jobs of all grains.
 #[must_use]
 pub fn all_jobs() -> Range<Bytes> {
@@ -184,6 +188,11 @@ pub fn queued_jobs(grain: &ClusterIdentity) -> Range<Bytes> {
 /// The number of a queued job, from the key of its call.
 pub(crate) fn queued_number(key: &[u8]) -> u64 {
     key.last_chunk().copied().map_or(0, u64::from_be_bytes)
+}
+
+/// The id of a queued job's queue, from the key of its call.
+pub(crate) fn queued_queue(key: &[u8]) -> &[u8] {
+    key.last_chunk::<24>().map_or(&[], |id_and_number| &id_and_number[..16])
 }
 
 /// The key by which a queued job is found from its label.

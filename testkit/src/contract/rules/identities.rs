@@ -5,11 +5,24 @@ use crate::contract::compare::{Cause, compare};
 use crate::contract::finding::Direction;
 use crate::contract::place::{Place, by_path, places};
 use crate::contract::shape::{Scalar, Shape, Side, Types};
-use crate::contract::version::NAME;
+use crate::contract::version::{NAME, QUEUES};
 
 impl Check<'_> {
     /// Each name must keep its text.
     pub(super) fn stored_names(&mut self) {
+        if let Some(change) = self.change_of_names() {
+            self.report(NAME, change, "Keep the `name_type`");
+        }
+        let Some((old, new)) = self.old.named_like_queues().zip(self.new.named_like_queues()) else { return };
+        if let Some(change) =
+            (Check { new: &new, old: &old, number: None, findings: &mut Vec::new() }).change_of_names()
+        {
+            let remedy = "Keep the type that `job_limit` takes, or accept this change once no job is in such a queue";
+            self.report(QUEUES, change + ", so their stored jobs would stop, or get other limits", remedy);
+        }
+    }
+
+    fn change_of_names(&self) -> Option<String> {
         let old = &self.old.name;
         let new = &self.new.name;
         let is_read = self.mismatches(NAME, old, new, Direction::Backward).is_empty();
@@ -17,9 +30,8 @@ impl Check<'_> {
         let only_adds_names = additions
             .iter()
             .all(|it| matches!(it.cause, Cause::Range { .. } | Cause::Format { .. } | Cause::UnknownVariant(_)));
-        if !is_read || !only_adds_names || self.written_differently(NAME, old, new).is_some() {
-            self.report(NAME, self.type_change(old, new), "Keep the `name_type`");
-        }
+        (!is_read || !only_adds_names || self.written_differently(NAME, old, new).is_some())
+            .then(|| self.type_change(old, new))
     }
 
     /// The first place at which a value of the `old` type gets other JSON, even if both types read both forms.

@@ -2,7 +2,7 @@
 
 use gristmill::Collection;
 use gristmill::calls::MetadataKey;
-use gristmill::durable::Job;
+use gristmill::durable::{Job, JobLimit};
 use gristmill::pubsub::Topic;
 
 use super::recording::Scratch;
@@ -111,4 +111,52 @@ fn an_added_step_passes_with_a_note_on_patches() {
     }
     verify("G", new(), &file.0, "record").unwrap();
     verify("G", new(), &file.0, "").unwrap();
+}
+
+macro_rules! mailer {
+    ($grain:ident, $queue:ty) => {
+        types! { #[derive(Default, Clone)] pub(super) struct $grain; }
+
+        #[gristmill::grain(contract, kind = "g")]
+        impl $grain {
+            #[call(job_limit)]
+            fn limit(&self, _queue: Option<$queue>) -> JobLimit {
+                JobLimit::new()
+            }
+        }
+    };
+}
+
+types! {
+    pub(super) enum Plan { Free }
+    pub(super) enum MorePlans { Free, Paid }
+}
+mailer!(ByName, String);
+mailer!(ByPlan, (String, Plan));
+mailer!(ByMorePlans, (String, MorePlans));
+mailer!(ByOpaqueName, NoSchema);
+
+#[test]
+fn the_names_of_queues_must_keep_their_text() {
+    let by_plan = version(ContractCheck::of::<ByPlan>());
+    let by_more_plans = version(ContractCheck::of::<ByMorePlans>());
+    assert_findings(&[&version(ContractCheck::of::<ByName>()), &by_plan], &["G queues: their stored jobs would stop"]);
+    assert_findings(&[&by_more_plans, &by_plan], &["G queues: their stored jobs would stop"]);
+    assert_findings(&[&by_plan, &by_more_plans], &[]);
+
+    let gaps = not_covered(&ContractCheck::of::<ByOpaqueName>().describer.version);
+    assert!(gaps[0].contains("NoSchema>`: derive `JsonSchema`"), "{gaps:?}");
+}
+
+#[test]
+fn a_file_of_0_1_5_passes_without_the_names_of_queues() {
+    let file = Scratch::new("queues");
+    let by_plan = || version(ContractCheck::of::<ByPlan>());
+    verify("G", by_plan().without_queues(), &file.0, "record").unwrap();
+    assert!(!file.text().contains("Free"));
+    verify("G", by_plan(), &file.0, "").unwrap();
+
+    verify("G", by_plan(), &file.0, "record").unwrap();
+    let error = verify("G", version(ContractCheck::of::<ByName>()), &file.0, "").unwrap_err();
+    assert!(error.contains("breaks its contract"), "{error}");
 }

@@ -36,6 +36,8 @@ struct ObservedGrain {
     activation_error: Option<String>,
     /// Why the database has rejected its last SQL statements.
     statement_error: Option<String>,
+    /// Its last commit has not reached the database, and may be waiting for a retry.
+    has_lost_commit: bool,
 }
 
 struct TurnFailure {
@@ -58,12 +60,16 @@ impl Observed {
                 (Event::Started(version), Some(process)) => {
                     self.versions.insert(process.host, *version);
                 }
-                (Event::Commit(sent, outcome), _) if !sent.commit.sql.is_empty() => {
+                (Event::Commit(sent, outcome), _) => {
                     let Some(summary) = &sent.summary else { continue };
-                    self.grains.entry(summary.grain.to_string()).or_default().statement_error = match outcome {
-                        CommitOutcome::Rejected(error @ StorageError::Statement(_)) => Some(error.to_string()),
-                        _ => None,
-                    };
+                    let grain = self.grains.entry(summary.grain.to_string()).or_default();
+                    grain.has_lost_commit = *outcome == CommitOutcome::Lost;
+                    if !sent.commit.sql.is_empty() {
+                        grain.statement_error = match outcome {
+                            CommitOutcome::Rejected(error @ StorageError::Statement(_)) => Some(error.to_string()),
+                            _ => None,
+                        };
+                    }
                 }
                 (Event::Ended, Some(process)) => {
                     for grain in self.grains.values_mut() {
@@ -84,7 +90,8 @@ impl Observed {
     /// Whether all jobs of a grain have resumed, and none runs a step. The database shows that up to ten seconds later.
     pub(super) fn are_jobs_idle(&self, grain: &ClusterIdentity, work: &[PendingWork]) -> bool {
         let jobs = work.iter().filter(|work| work.kind == WorkKind::Job && work.grain == *grain).count();
-        self.grain(grain).is_some_and(|grain| grain.attempts.len() >= jobs && grain.steps.is_empty())
+        self.grain(grain)
+            .is_some_and(|grain| grain.attempts.len() >= jobs && grain.steps.is_empty() && !grain.has_lost_commit)
     }
 
     pub(super) fn runs_step(&self, grain: &ClusterIdentity) -> bool {

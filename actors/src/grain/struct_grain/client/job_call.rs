@@ -49,6 +49,8 @@ impl<T, Q> JobCall<T, Q> {
     /// Puts the job into a queue of its grain, instead of the default one. The grain's
     /// [`job_limit`](crate::durable::JobLimit) method has the type of the name.
     ///
+    /// The queue does not identify the job: scheduling it replaces an equal job of another queue, which is logged.
+    ///
     /// The turn that sends the job fails if the name has more than 1,024 bytes as text.
     pub fn queue(mut self, name: impl QueueName<Q>) -> Self {
         self.untyped.queue = Some(name.__text());

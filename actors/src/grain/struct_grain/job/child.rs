@@ -49,7 +49,8 @@ impl<G: GrainState> Job<G> {
     /// [name](JobCall::named) has no effect on it. It counts as two steps.
     ///
     /// # Errors
-    /// The child has refused, or was cancelled. It leaves no dead letter.
+    /// The child has refused, or was cancelled. It leaves no dead letter. If this job stops at a refusal, an operator's
+    /// retry resumes the child.
     #[doc(alias("child workflow", "fan out", "sub-job"))]
     pub async fn child<T: Value, Q>(&self, name: &str, call: JobCall<T, Q>) -> Result<T, ChildError> {
         let attempt = self.attempt();
@@ -71,6 +72,7 @@ fn child<'a>(attempt: &'a Attempt<'a>, name: &'a str, call: Captured, is_unit: b
                 let Some(outcome) = attempt.read_outcome(index).await else {
                     return attempt.halt(Some(busy), None).await;
                 };
+                attempt.run.lock().journal.refused.child_ended(&step, index, &outcome);
                 let record = attempt.record(busy, step, vec![record_of(outcome, is_unit)]).await;
                 attempt.run.ready_to_return(name).await;
                 record
@@ -83,7 +85,7 @@ fn child<'a>(attempt: &'a Attempt<'a>, name: &'a str, call: Captured, is_unit: b
     })
 }
 
-fn record_of(ChildOutcome { result, error }: ChildOutcome, is_unit: bool) -> ChildRecord {
+fn record_of(ChildOutcome { result, error, .. }: ChildOutcome, is_unit: bool) -> ChildRecord {
     match (result.filter(|_| error.is_none() || is_unit), error) {
         (Some(json), _) => serde_json::from_slice(&json).map_err(|error| ChildError::Failed(json::describe(&error))),
         (None, Some(error)) => Err(ChildError::Failed(error)),
@@ -98,10 +100,13 @@ impl Attempt<'_> {
         let record = Step { is_deadline: true, value, child: Some(Box::default()), ..step.clone() };
         let is_started = self.run.lock().journal.take(&record).is_some();
         if !is_started {
-            let call = match self.scope.durable_call(call) {
+            let mut call = match self.scope.durable_call(call) {
                 Ok(call) => call,
                 Err(error) => return self.fail(None, &step.name, invalid(error.message)).await,
             };
+            if let Some(journal) = self.run.lock().journal.take_retried_child(&record) {
+                call.resume(journal);
+            }
             // Starting many children takes long, and must not keep its queue from opening other jobs.
             if let Some(slot) = self.run.slot.get() {
                 slot.settle();

@@ -1,12 +1,12 @@
 //! What an attempt does before it reports an error: it settles the calls that a fallback must not overtake, and finds
-//! the refusals that an operator's retry asks again.
+//! the refusals that an operator's retry asks again. A child also reads its records for its answer.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::transaction::StoredCall;
-use gristmill_core::transaction::job::{Refusals, Request, Step};
+use gristmill_core::transaction::job::{Journal, Refusals, Request, Step};
 use gristmill_storage::{Commit, StorageError};
 use tokio::time::sleep;
 
@@ -21,6 +21,9 @@ use crate::telemetry::warn_throttled;
 
 /// The backoff after an error of the storage backend.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The size of the records that the answer of a child may carry. Its parent loads those of all its children.
+const MAX_CARRIED_BYTES: usize = 16 * 1024;
 
 /// An attempt whose function has ended.
 pub(super) struct EndingAttempt<'a> {
@@ -54,6 +57,22 @@ impl EndingAttempt<'_> {
         // The job may have acted on a refusal in a step that this attempt has not reached.
         if self.run.divergence().is_none() {
             self.find_refusals(error).await?;
+        }
+        if is_final && self.call.is_child() {
+            self.read_records(steps).await?;
+        }
+        Ok(())
+    }
+
+    /// The answer of a child carries them, if they fit, so that it can resume.
+    async fn read_records(&self, steps: u32) -> Result<(), StorageError> {
+        if steps > 0 && self.run.lock().journal.size() <= MAX_CARRIED_BYTES {
+            let range = Journal::rows(self.activation.context.identity(), &self.run.id, steps);
+            let rows = self.activation.driver.storage().first_rows(range, steps as usize).await?;
+            let records = Vec::from_iter(rows.into_iter().map(|(_, record)| record));
+            if records.iter().map(Bytes::len).sum::<usize>() <= MAX_CARRIED_BYTES {
+                self.run.lock().records = records;
+            }
         }
         Ok(())
     }

@@ -10,6 +10,11 @@ use crate::grain::struct_grain::shared::state::Current;
 impl<'a> Attempt<'a> {
     /// The permit of the member comes second, so that a job which waits for its grain does not hold it.
     pub(super) async fn begin_limited_step(&self, slot: &'a Slot) -> Permits<'a> {
+        // A grant that waited for the claim would keep its permit, and its place in the rate, unused.
+        let has_stored_claim = self.run.lock().has_stored_claim;
+        if !has_stored_claim && slot.is_fast() {
+            drop(self.begin().await);
+        }
         let mut request = slot.request();
         loop {
             self.await_scheduler(request.granted()).await;

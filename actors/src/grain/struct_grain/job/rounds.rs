@@ -30,7 +30,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_SLEEP: Duration = Duration::from_secs(60);
 
 impl JobHost {
-    /// Creates the scheduler. Only an operator's pause can do that while attempts are running.
+    /// Creates the scheduler. Only an operator's pause or a crash can do that while attempts are running.
     pub(super) fn start_scheduler(&self, jobs: &Jobs) {
         let activation = Arc::clone(&self.activation);
         let scheduler = Arc::new(SharedScheduler::new(Box::new(move |state, queue| limit(&activation, state, queue))));
@@ -38,7 +38,8 @@ impl JobHost {
         if self.scheduler.set(Arc::clone(&scheduler)).is_ok() {
             for (job, run) in &*runs {
                 let queue = jobs.get(job).and_then(|(call, _)| call.queue());
-                run.slot.get_or_init(|| Box::new(scheduler.add(job, queue)));
+                let is_retry = run.lock().position.failures > 0;
+                run.slot.get_or_init(|| Box::new(scheduler.add(job, queue, is_retry)));
             }
         }
     }

@@ -72,7 +72,11 @@ pub(super) async fn attempt(
     let running = call_context(&activation.context, &call, run.me);
     let function = pin!(async {
         observer::job_began(&activation.context.identity, name);
+        run.lock().may_end_in_step = !call.is_child();
         let end = run_function(&activation, &call, &run).await;
+        if run.lock().has_ended {
+            return;
+        }
         let end = match run.divergence() {
             Some(divergence) => end.map(|end| divergence.ending(end)),
             None => end,
@@ -124,7 +128,7 @@ fn record_end(context: &GrainContext, method: &str, end: &Request) {
     count_step(context, outcome);
 }
 
-fn count_step(context: &GrainContext, outcome: Outcome) {
+pub(super) fn count_step(context: &GrainContext, outcome: Outcome) {
     if let Some(counters) = context.cluster.original_node().telemetry.statistics.served.live(context.counters) {
         counters.add_step(outcome);
     }
@@ -251,6 +255,7 @@ async fn send_requests(activation: &Activation, run: &Run, queue: UnboundedRecei
         let has_open_calls = run.lock().has_open_calls;
         let retry_after = run.lock().retry_after.filter(|_| has_failed);
         let result = run.lock().result.take_if(|_| request == Request::Returned(()));
+        let records = if is_last { std::mem::take(&mut run.lock().records) } else { Vec::new() };
         let message = Arc::new(Message {
             runner: run.me,
             job: run.id.clone(),
@@ -264,6 +269,7 @@ async fn send_requests(activation: &Activation, run: &Run, queue: UnboundedRecei
             retry_after,
             child,
             result,
+            records,
         });
 
         run.lock().in_flight = Some(Arc::clone(&message));

@@ -83,11 +83,14 @@ impl<G: GrainState> Job<G> {
     /// The work has no timeout, unless the kind [sets one](crate::Kind::step_timeout). If the grain moves, it continues
     /// on its member. The job ends as if it had refused if the work begins another step, update or wait, or if a
     /// concurrent one has the same name.
+    ///
+    /// A step that is the last statement of its job shares one commit with the end of the job.
     pub async fn step<T: Value, F>(&self, name: &str, work: impl FnOnce(StepContext) -> F) -> T
     where
         F: Future<Output = Result<T, StepError>>,
     {
         let attempt = self.attempt();
+        let is_last = std::mem::take(&mut self.run.lock().is_at_last_step);
         let (step, _named) = attempt.next(name, StepKind::Work).await;
         if let Some(value) = attempt.recorded(&step).await {
             return value;
@@ -95,6 +98,10 @@ impl<G: GrainState> Job<G> {
         let running = attempt.begin_work(&step, size_of::<T>()).await;
         let context = StepContext::new(&self.run, &step);
         match self.run.work(Some(name), within(self.run.settings.step_timeout, || work(context))).await {
+            Ok(value) if is_last && attempt.may_end_with(&value) => {
+                attempt.end_job(attempt.end_work(running, name, None)).await;
+                value
+            }
             Ok(value) => {
                 let value = attempt.record(attempt.end_work(running, name, None), step, value).await;
                 self.run.ready_to_return(name).await;

@@ -190,6 +190,10 @@ impl Supervisor {
         let Activation { context, driver, .. } = &*host.activation;
         let grain = own_grain(&host.activation.context);
         let mut is_suspect = is_wake_up_suspect(&host.activation).await;
+        if lock(&host.latest).as_ref().is_some_and(Jobs::may_have_crashed_again) {
+            // If this fails, the first plan asks for the wake-up again.
+            drop(send(&grain, &Message::default()).await);
+        }
         // An attempt is forgotten only before this wait, so the snapshot has its end.
         while let Some(snapshot) = driver.readable_snapshot().await {
             let Some(jobs) = JobHost::jobs_of(&snapshot) else { return };
@@ -320,7 +324,7 @@ impl Supervisor {
         let run = Arc::new(run);
         let mut runs = lock(&self.host.runs);
         if let Some(scheduler) = self.host.scheduler.get() {
-            run.slot.get_or_init(|| Box::new(scheduler.add(&job, call.queue())));
+            run.slot.get_or_init(|| Box::new(scheduler.add(&job, call.queue(), position.failures > 0)));
         }
         runs.insert(job.clone(), Arc::clone(&run));
         drop(runs);

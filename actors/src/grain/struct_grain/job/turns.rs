@@ -112,8 +112,8 @@ impl JobHost {
                 }
                 self.in_turn(|turn| jobs.store_round(*round, turn))?;
             }
-            // The pause would create the grain, whose name is probably mistyped.
-            Some(Request::Pause(_)) if !self.activation.driver.pipeline.has_record() => {
+            // The command would create the grain, whose name is probably mistyped.
+            Some(Request::Pause(_) | Request::DiscardQueue(_)) if !self.activation.driver.pipeline.has_record() => {
                 return Ok(reply(lost, Some(false)));
             }
             Some(Request::Pause(pause)) => {

@@ -31,11 +31,11 @@ use crate::runtime::clock::milliseconds;
 ///     }
 ///
 ///     pub fn send(&mut self, turn: &Turn<Self>, tenant: String, to: String) {
-///         turn.send(turn.me().deliver(to).queue(tenant));
+///         turn.send(turn.me().deliver(tenant.clone(), to).queue(tenant));
 ///     }
 ///
-///     async fn deliver(job: &Job<Self>, to: String) {
-///         job.step("send", |_| async move { Ok(println!("to {to}")) }).await;
+///     async fn deliver(job: &Job<Self>, tenant: String, to: String) {
+///         job.step("send", |_| async move { Ok(println!("from {tenant} to {to}")) }).await;
 ///     }
 /// }
 /// ```

@@ -87,6 +87,13 @@ pub(crate) struct RunState {
     pub(crate) retry_after: Option<u64>,
     /// The result of the function, if the job is a child.
     pub(crate) result: Option<Bytes>,
+    /// Its [last step](crate::grain::struct_grain::job::last_step) may commit the end of the job, is about to begin,
+    /// and has sent that end.
+    pub(crate) may_end_in_step: bool,
+    pub(crate) is_at_last_step: bool,
+    pub(crate) has_ended: bool,
+    /// The records for the answer of a child that has failed.
+    pub(crate) records: Vec<Bytes>,
     /// Wakes the steps that wait for children, by the indexes of the records that have started those.
     children: BTreeMap<u32, Arc<Notify>>,
     /// The steps that wait for the journal to release them, by name.
@@ -351,8 +358,7 @@ impl Run {
     pub(crate) fn independent_record(&self) -> Option<Message> {
         let state = self.lock();
         let message = state.in_flight.as_deref()?;
-        let is_record = matches!(message.request, Some(Request::Record(_)));
-        (is_record && state.journal.open_calls().is_empty()).then(|| message.clone())
+        (message.is_record() && state.journal.open_calls().is_empty()).then(|| message.clone())
     }
 
     /// Notes that the record with this index is stored.
@@ -416,15 +422,18 @@ impl Run {
         let first = if is_idle { state.waits.iter().copied().reduce(Wait::earliest) } else { None };
         state.idle = first.filter(|_| state.queued == 0);
         state.idle_in_queue = (is_idle && state.queued > 0).then(|| first.unwrap_or(Wait::UNLIMITED));
-        if state.idle.is_some_and(|wait| wait.end > 0) {
+        let only_waits = state.idle.is_some_and(|wait| wait.end > 0);
+        if only_waits {
             self.reach(Milestone::Waiting);
         }
 
         let has_ended = self.is_halted() && (state.busy == 0 || state.is_aborted);
         let is_in_no_step = state.busy == 0;
         drop(state);
-        if let Some(slot) = self.slot.get().filter(|_| is_in_no_step) {
-            slot.settle();
+        match self.slot.get() {
+            Some(slot) if only_waits => slot.suspend(),
+            Some(slot) if is_in_no_step => slot.settle(),
+            _ => {}
         }
         has_ended
     }

@@ -50,7 +50,9 @@ pub(crate) struct Slot {
     shared: Arc<SharedScheduler>,
     job: JobId,
     woken: Arc<Notify>,
+    /// The scheduler knows that it has settled, and that it has been suspended since its last step.
     is_settled: AtomicBool,
+    is_suspended: AtomicBool,
 }
 
 /// The request of one step. Dropping it withdraws the request.
@@ -67,11 +69,13 @@ impl SharedScheduler {
         Self { inner: Mutex::default(), method, changed: Notify::new(), timer_changed: Notify::new() }
     }
 
-    pub(crate) fn add(self: &Arc<Self>, job: &JobId, queue: Option<&str>) -> Slot {
+    pub(crate) fn add(self: &Arc<Self>, job: &JobId, queue: Option<&str>, is_retry: bool) -> Slot {
         let woken = Arc::new(Notify::new());
         lock(&self.inner).attempts.insert(job.clone(), Arc::clone(&woken));
-        self.change(|scheduler, _| scheduler.add(job, queue));
-        Slot { shared: Arc::clone(self), job: job.clone(), woken, is_settled: AtomicBool::new(false) }
+        self.change(|scheduler, now| scheduler.add(job, queue, is_retry, now));
+        let is_settled = AtomicBool::new(false);
+        let is_suspended = AtomicBool::new(false);
+        Slot { shared: Arc::clone(self), job: job.clone(), woken, is_settled, is_suspended }
     }
 
     pub(crate) fn plan(&self, source: LimitSource<'_>, me: Runner) -> RoundPlan {
@@ -140,6 +144,18 @@ impl Slot {
         if !self.is_settled.swap(true, Ordering::Relaxed) {
             self.shared.change(|scheduler, now| scheduler.settle(&self.job, now));
         }
+    }
+
+    /// See [`Scheduler::suspend`].
+    pub(crate) fn suspend(&self) {
+        if !self.is_suspended.swap(true, Ordering::Relaxed) {
+            self.shared.change(|scheduler, now| scheduler.suspend(&self.job, now));
+        }
+    }
+
+    /// See [`Scheduler::is_fast`].
+    pub(crate) fn is_fast(&self) -> bool {
+        self.shared.read(|scheduler| scheduler.is_fast(&self.job, since_1970()))
     }
 
     pub(crate) const fn request(&self) -> StepRequest<'_> {
@@ -223,6 +239,7 @@ impl<'a> StepRequest<'a> {
         let slot = self.0.filter(|slot| slot.ask())?;
         let step = slot.shared.change(|scheduler, now| scheduler.begin(&slot.job, now))?;
         self.0 = None;
+        slot.is_suspended.store(false, Ordering::Relaxed);
         slot.woken.notify_waiters();
         Some(StepPermit { slot, step })
     }

@@ -349,7 +349,10 @@ async fn a_step_costs_one_commit_without_its_arguments() {
     let log_of_hook = Arc::clone(&written);
     cluster.storage().before(move |operation| {
         if let (true, StorageOperation::Commit(commit)) = (writes_jobs(&operation), operation) {
-            let size = |(_, change): &(_, RowChange)| if let RowChange::Set(value) = change { value.len() } else { 0 };
+            let size = |(_, change): &(_, RowChange)| match change {
+                RowChange::Set(value) | RowChange::Add(value) => value.len(),
+                _ => 0,
+            };
             log_of_hook.lock().unwrap().push(commit.rows.iter().map(size).sum::<usize>() > 10_000);
         }
         async { Ok(()) }

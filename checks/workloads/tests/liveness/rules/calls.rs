@@ -83,6 +83,9 @@ fn check(observed: &Observed<'_>, exposure: Exposure, tolerated_percentage: usiz
 }
 
 fn exposure_of(observed: &Observed<'_>, traffic: Traffic, sent: Duration) -> Exposure {
+    if observed.has_crash(sent..sent + traffic.timeout) {
+        return Exposure::Affected;
+    }
     let Some(fault) = observed.scenario.faults.iter().find(|fault| !fault.lasts()) else { return Exposure::Unaffected };
     let period = observed.period_of(fault);
     if sent >= period.end + RECOVERY {

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::Observed;
 use crate::journal::Report;
-use crate::scenario::{Fault, FaultKind, RECOVERY, REPORT_RECOVERY, SECOND};
+use crate::scenario::{Fault, FaultKind, HealthyJob, RECOVERY, REPORT_RECOVERY, SECOND};
 
 /// A fault has to be reported once it has lasted this long.
 const OVERLOAD_DETECTION: Duration = Duration::from_secs(11);
@@ -24,9 +24,11 @@ pub(super) fn problem_has_a_cause(observed: &Observed<'_>) -> Result<(), String>
     let faults = &observed.scenario.faults;
     // In a batch, a commit may first wait for the one before.
     let is_slow = 2 * observed.scenario.speed.latency + observed.scenario.time_of_bursts() > SLOW;
+    let has_failing_steps = observed.scenario.queues.healthy_jobs == HealthyJob::Retried;
     for Report { at, problems } in &observed.records.reports {
         let has_cause = |problem: &&Value| {
             is_slow && problem["condition"] == "storage_slow"
+                || has_failing_steps && problem["effect"].to_string().contains("too many requests")
                 || faults.iter().any(|fault| explains(observed, fault, problem, *at))
         };
         if let Some(problem) = problems.iter().find(|problem| !has_cause(problem)) {

@@ -7,13 +7,16 @@ use gristmill_testkit::internal::Action;
 use super::Observed;
 use crate::form::Form;
 use crate::grains::DELAY;
-use crate::scenario::{FaultKind, RECOVERY, SECOND};
+use crate::scenario::{Behaviour, Fault, FaultKind, RECOVERY, SECOND, Scenario};
 
 /// The operations of a member in a second without any work, for each row that the database could write, and for each
 /// call.
 const IDLE_OPERATIONS: u32 = 100;
 const OPERATIONS_PER_ROW: u32 = 3;
 const OPERATIONS_PER_CALL: f64 = 3.0;
+
+/// After a crash, the grain needs a new member, and then its wake-up has to be due.
+const RESUMPTION: Duration = Duration::from_secs(20);
 
 /// The healthy background work is done within the time of a recovery, counted from the end of a fault of commits.
 pub(super) fn background_progress(observed: &Observed<'_>) -> Result<(), String> {
@@ -25,10 +28,15 @@ pub(super) fn background_progress(observed: &Observed<'_>) -> Result<(), String>
             kind => matches!(kind, FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::LowCapacity(_)),
         };
         let unblocked = scenario.faults.iter().filter(|fault| delays(fault.kind)).map(|fault| fault.period.end).max();
-        let delay = if traffic.form == Form::Scheduled { DELAY } else { Duration::ZERO };
+        let delay = if traffic.form == Form::Scheduled { DELAY } else { time_behind_batch(scenario) };
         for call in observed.calls_of(stream) {
             let Some(answer) = call.answer.as_ref().filter(|answer| answer.error.is_none()) else { continue };
-            let due = answer.at.max(unblocked.unwrap_or_default()) + delay + RECOVERY;
+            let mut due = answer.at.max(unblocked.unwrap_or_default()) + delay + RECOVERY;
+            for crash in &observed.records.crashes {
+                if (call.sent.saturating_sub(RESUMPTION)..due).contains(crash) {
+                    due = due.max(*crash + RESUMPTION);
+                }
+            }
             if call.completed.unwrap_or(scenario.length) > due {
                 return Err(format!(
                     "the work of a call ({:?}) at {:?} is not done by {due:?}",
@@ -38,6 +46,17 @@ pub(super) fn background_progress(observed: &Observed<'_>) -> Result<(), String>
         }
     }
     Ok(())
+}
+
+/// The jobs of a batch in the healthy queue have arrived first, and their first attempts get half of the rate.
+fn time_behind_batch(scenario: &Scenario) -> Duration {
+    let time = |fault: &Fault| match fault.kind {
+        FaultKind::Batch { jobs, behaviour: Behaviour::Fail(_) } => {
+            Some(2 * jobs * SECOND / scenario.queues.steps_per_second?)
+        }
+        _ => None,
+    };
+    scenario.faults.iter().filter_map(time).sum()
 }
 
 /// All members are ready by the end of a deploy's period. In a cold start, only a member that is late warms up.

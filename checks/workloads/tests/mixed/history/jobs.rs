@@ -136,7 +136,7 @@ impl StoredJob {
                 continue;
             }
             for (key, change) in changes {
-                let RowChange::Set(value) = change else {
+                let (RowChange::Add(value) | RowChange::Set(value)) = change else {
                     rows.remove(key);
                     continue;
                 };

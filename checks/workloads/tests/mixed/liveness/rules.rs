@@ -11,6 +11,7 @@ use crate::change::Grain;
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::grains::Execution;
 use crate::history::History;
+use crate::queues::may_be_paused;
 use crate::topics::blocking_message;
 
 pub(super) const RULES: &[Rule] = rules![
@@ -73,7 +74,8 @@ fn is_blocked_subscription(history: &History, work: &PendingWork) -> bool {
 
 fn unfinished_work_is_reported(history: &History) -> Verdict {
     let report = history.observed::<Report>().next();
-    for work in &history.unfinished.work {
+    // A pause is no problem, and the rules of queues check that no other job waits.
+    for work in history.unfinished.work.iter().filter(|work| !may_be_paused(history, work)) {
         ensure!(report.is_some_and(|it| it.has("failing_calls", &work.grain)), "{work}, is not in {report:?}");
         let is_subscriber = work.kind == WorkKind::TopicMessages;
         history.count(if is_subscriber { "problem: stuck subscriber" } else { "problem: failing call" });

@@ -6,8 +6,8 @@ use std::time::Duration;
 use gristmill::storage::NewState;
 use gristmill_testkit::internal::ProcessId;
 
-use super::{DELETABLE, Deleting, Planned};
-use crate::grains::dispatcher::{Dispatcher, Entry, StepBegan, StepEnded, Task};
+use super::{DELETABLE, Deleting, Discarded, Discarding, Planned};
+use crate::grains::dispatcher::{Dispatcher, Entry, Queue, StepBegan, StepEnded, Task};
 use crate::history::History;
 use crate::recorder::{Moment, Observed};
 
@@ -75,11 +75,24 @@ impl<'a> Log<'a> {
         task.dispatcher == DELETABLE && self.history.observed::<Deleting>().any(|deleting| deleting.at < by)
     }
 
+    /// Whether an operator has asked for the discard of its queue by then. A later task is spared only once that
+    /// command has succeeded at its first attempt.
+    pub(super) fn may_be_discarded(&self, task: &Task, by: Moment) -> bool {
+        let sent = self.all(Entry::Sent(task.id)).next().map(|sent| sent.at);
+        let is_earlier = |command: &Discarding| {
+            let mut replies = self.history.observed::<Discarded>().filter(|reply| reply.0.started == command.started);
+            replies.any(|reply| Some(reply.at) < sent && !self.history.has_failures(&(command.started..reply.at)))
+        };
+        let mut commands = self.history.observed::<Discarding>().filter(|it| it.dispatcher == task.dispatcher);
+        task.queue == Queue::Operated && commands.any(|command| command.at < by && !is_earlier(command))
+    }
+
     /// Whether the workload may have ended it by then, or its parent.
     pub(super) fn may_be_ended(&self, task: &Task, by: Moment) -> bool {
         let is_done = |task: &Task| self.all(Entry::Done(task.id)).any(|done| done.at < by);
         self.cancellation_of(task).is_some_and(|(_, at)| at < by)
             || self.may_be_deleted(task, by)
+            || self.may_be_discarded(task, by)
             || self.parent_of(task).is_some_and(|parent| is_done(parent) || self.may_be_ended(parent, by))
     }
 }

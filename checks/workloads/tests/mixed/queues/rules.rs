@@ -5,7 +5,7 @@ use std::time::Duration;
 use gristmill_core::transaction::keys::{self, RowKind};
 
 use super::log::{Log, Step};
-use super::{Command, Commanded};
+use super::{Command, Commanded, Discarded};
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::grains::dispatcher::{CONCURRENCY, Entry, NARROW_CONCURRENCY, PERIOD, Plan, Queue, is_paused};
 use crate::history::{History, ordered_pairs};
@@ -14,6 +14,7 @@ use crate::recorder::Moment;
 pub(super) const RULES: &[Rule] = rules![
     queued_job_has_one_outcome,
     cancelled_job_is_not_opened,
+    discarded_job_is_not_opened,
     steps_keep_their_concurrency,
     steps_keep_their_rate,
     one_open_job_keeps_the_order,
@@ -27,6 +28,7 @@ pub(super) const EXPECTED_COUNTS: &[&str] = &[
     "queue: rate reached",
     "queue: job cancelled",
     "queue: job deleted",
+    "queue: job discarded",
     "queue: job paused",
     "child: returned",
     "child: refused",
@@ -36,6 +38,9 @@ pub(super) const EXPECTED_COUNTS: &[&str] = &[
 
 /// How long a step can continue after another activation has ended its job.
 const CANCELLATION_DELAY: Duration = Duration::from_millis(1_100);
+
+/// How long a job needs from its last update to its end, without a fault.
+const RETURN_TIME: Duration = Duration::from_millis(100);
 
 /// It needs no call to end, unless an operator has paused it.
 fn queued_job_has_one_outcome(history: &History) -> Verdict {
@@ -53,7 +58,9 @@ fn queued_job_has_one_outcome(history: &History) -> Verdict {
 
         let is_in_time = |at| task.queue == Queue::Operated || at < history.settled_at();
         let has_ended = done.iter().chain(&fallbacks).any(|outcome| is_in_time(outcome.at));
-        ensure!(!is_sent || has_ended || log.cancellation_of(task).is_some(), "{task:?} has not ended");
+        let is_removed =
+            log.cancellation_of(task).is_some() || log.may_be_discarded(task, history.moment_at(Duration::MAX));
+        ensure!(!is_sent || has_ended || is_removed, "{task:?} has not ended");
     }
     Ok(())
 }
@@ -69,6 +76,25 @@ fn cancelled_job_is_not_opened(history: &History) -> Verdict {
         }
         if done.is_none() {
             history.count("queue: job cancelled");
+        }
+    }
+    Ok(())
+}
+
+/// The jobs of the operated queue are queued in the commit that sends them.
+fn discarded_job_is_not_opened(history: &History) -> Verdict {
+    let log = Log::read(history);
+    for discard in history.observed::<Discarded>() {
+        let own = log.tasks().filter(|task| task.queue == Queue::Operated && task.dispatcher == discard.0.dispatcher);
+        for task in own.filter(|task| log.all(Entry::Sent(task.id)).any(|sent| sent.at < discard.0.started)) {
+            let done = log.all(Entry::Done(task.id)).next();
+            ensure!(done.is_none_or(|done| done.at < discard.at), "{done:?} follows its discard at {:?}", discard.at);
+            for step in log.steps.iter().filter(|step| step.task.id == task.id && step.began > discard.at) {
+                ensure!(may_be_stale(history, step, discard.0.started), "{step:?} follows its discard");
+            }
+            if done.is_none() {
+                history.count("queue: job discarded");
+            }
         }
     }
     Ok(())
@@ -156,11 +182,18 @@ fn parent_gets_the_result_of_its_child(history: &History) -> Verdict {
     for stored in &log.entries {
         let Entry::Answered(id, result) = &stored.entry else { continue };
         let child = log.tasks().find(|task| task.id == *id).unwrap();
-        let is_done = log.all(Entry::Done(*id)).any(|done| done.at <= stored.at);
+        let done = log.all(Entry::Done(*id)).find(|done| done.at <= stored.at);
+        let is_done = done.is_some();
+        // A child returns its result in a later commit than its last update.
+        let end_of_child = done.filter(|done| !history.has_failures(&(done.at..stored.at)));
+        let end_of_child = end_of_child.map_or(stored.at, |done| history.moment_at(done.at.time + RETURN_TIME));
         let (is_right, case) = match (result, &child.plan) {
             (Ok(value), _) => (value == id && is_done, "child: returned"),
             (Err(error), Plan::Refuse) if !error.to_string().contains("deleted") => (!is_done, "child: refused"),
-            (Err(_), _) => (!is_done && log.may_be_deleted(child, stored.at), "child: deleted"),
+            (Err(error), _) => {
+                let may_be_deleted = log.may_be_deleted(child, end_of_child.min(stored.at));
+                (may_be_deleted && (!is_done || error.to_string().contains("deleted")), "child: deleted")
+            }
         };
         ensure!(is_right, "{stored:?} is not the result of {child:?}");
         history.count(case);

@@ -163,6 +163,15 @@ impl Meter {
         self.foreign = foreign;
     }
 
+    /// The earliest time of the step after the next.
+    pub(super) fn second_step(&self, now: Micros) -> Micros {
+        if self.pause().is_some() {
+            Micros::MAX
+        } else {
+            self.next_grant().max(now).saturating_add(self.limit().interval)
+        }
+    }
+
     /// From when the last step delays no other. `None` while the limit is unknown, or a pause hides it.
     pub(super) fn end_of_interval(&self) -> Option<Micros> {
         let limit = self.limit.ok().filter(|limit| !limit.is_zero())?;

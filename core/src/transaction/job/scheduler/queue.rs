@@ -1,4 +1,8 @@
 //! What the scheduler knows about one queue, and about the attempts of its open jobs.
+//!
+//! The job that was opened first gets the next grant, so that few jobs are half done. But no job may starve the new
+//! ones by coming back again and again. One that has waited therefore joins the end of the line, and retries get at
+//! most every other grant. Neither keeps the queue from opening another job.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -18,8 +22,13 @@ const MIN_THROUGHPUT_PERIOD: Micros = 100_000;
 pub(super) struct Queue {
     pub(super) name: Option<String>,
     pub(super) meter: Meter,
-    /// The attempts that wait for a grant: first those that have a permit, and then by seniority.
-    waiting: BTreeSet<(Reverse<bool>, u64, JobId)>,
+    /// The attempts that wait for a grant, by seniority.
+    waiting: BTreeSet<(Line, u64, JobId)>,
+    /// Its last grant has gone to a job that is no retry.
+    pub(super) is_retry_next: bool,
+    /// Its open jobs, and those of them that an earlier activation has claimed.
+    pub(super) open: usize,
+    pub(super) foreign: usize,
     pub(super) attempts: usize,
     /// The number of those that are [ready](Attempt::is_ready).
     pub(super) ready: usize,
@@ -31,7 +40,42 @@ pub(super) struct Queue {
     /// When its last opening was planned. `None` once that round has ended.
     pub(super) opening_since: Option<Micros>,
     pub(super) place: Place,
+    /// Its entries in the [agenda](super::agenda).
+    pub(super) candidate: Option<Candidate>,
+    pub(super) timer: Option<(Micros, QueueId)>,
     throughput: Throughput,
+}
+
+/// A queue that may open a job. The lowest goes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Candidate {
+    priority: Reverse<i32>,
+    open: usize,
+    last_opening: u64,
+    pub(super) id: QueueId,
+    /// The jobs that it opens in this round so far.
+    pub(super) count: usize,
+}
+
+/// Where an attempt waits for a grant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Line {
+    /// It has a permit for a concurrent step, and so goes first.
+    Sharing,
+    Ordinary,
+    Retries,
+}
+
+/// What an attempt has done since its last step began.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// It comes from its queue, and has neither begun a step nor needed anything else.
+    New,
+    Running,
+    /// It has waited for something other than its queue.
+    Resumed,
+    /// It follows a failed attempt, and has begun no step.
+    Retry,
 }
 
 /// An attempt of a job, or a job that is being opened.
@@ -39,8 +83,7 @@ pub(super) struct Queue {
 pub(super) struct Attempt {
     pub(super) queue: QueueId,
     pub(super) seniority: u64,
-    /// It comes from its queue, and has neither begun a step nor waited for anything else.
-    pub(super) is_new: bool,
+    pub(super) stage: Stage,
     /// One of its steps has asked to begin.
     pub(super) has_request: bool,
     /// One of its steps may begin.
@@ -63,12 +106,22 @@ struct Throughput {
     previous: usize,
 }
 
+impl Candidate {
+    pub(super) fn new(id: QueueId, queue: &Queue, count: usize) -> Self {
+        let priority = Reverse(queue.meter.limit().priority);
+        Self { priority, open: queue.meter.open + count, last_opening: queue.last_opening, id, count }
+    }
+}
+
 impl Queue {
     pub(super) fn new(name: Option<&str>) -> Self {
         Self {
             name: name.map(String::from),
             meter: Meter::new(),
             waiting: BTreeSet::new(),
+            is_retry_next: false,
+            open: 0,
+            foreign: 0,
             attempts: 0,
             ready: 0,
             used: 0,
@@ -76,18 +129,23 @@ impl Queue {
             last_opening: 0,
             opening_since: None,
             place: Place::None,
+            candidate: None,
+            timer: None,
             throughput: Throughput::default(),
         }
     }
 
     /// The attempt that gets its next grant.
     pub(super) fn first(&self) -> Option<&JobId> {
-        self.waiting.first().map(|(.., job)| job)
+        let first = self.waiting.first()?;
+        let takes_retry = self.is_retry_next && first.0 == Line::Ordinary;
+        let retry = takes_retry.then(|| self.waiting.range((Line::Retries, 0, JobId::new())..).next()).flatten();
+        Some(&retry.unwrap_or(first).2)
     }
 
     /// Counts the change of an attempt.
     pub(super) fn count(&mut self, job: &JobId, before: Attempt, after: Attempt, now: Micros) {
-        let position = |it: Attempt| it.is_waiting().then(|| (Reverse(it.has_permit()), it.seniority, job.clone()));
+        let position = |it: Attempt| it.is_waiting().then(|| (it.line(), it.seniority, job.clone()));
         if let Some(position) = position(before) {
             self.waiting.remove(&position);
         }
@@ -98,7 +156,7 @@ impl Queue {
         if before.has_permit() && !after.has_permit() {
             self.used = self.used.saturating_add(now.saturating_sub(before.since));
         }
-        if before.is_new && !after.is_new {
+        if before.stage == Stage::New && after.stage != Stage::New {
             self.throughput.add(now);
         }
     }
@@ -116,7 +174,8 @@ impl Queue {
     }
 
     pub(super) fn next_place(&self, queue: QueueId, now: Micros) -> Place {
-        let Some(&(Reverse(shares_permit), ..)) = self.waiting.first() else { return Place::None };
+        let Some((line, ..)) = self.waiting.first() else { return Place::None };
+        let shares_permit = *line == Line::Sharing;
         if self.meter.pause().is_some() || !shares_permit && self.meter.is_full() {
             return Place::None;
         }
@@ -134,7 +193,7 @@ impl Attempt {
         Self {
             queue,
             seniority,
-            is_new: false,
+            stage: Stage::Running,
             has_request: false,
             has_grant: false,
             steps: 0,
@@ -152,9 +211,22 @@ impl Attempt {
         self.has_request && !self.has_grant
     }
 
-    /// Whether it could use a free permit.
-    const fn is_ready(self) -> bool {
-        (self.is_new || self.has_request) && !self.has_permit()
+    /// Whether no attempt may have begun for it.
+    pub(super) fn is_only_expected(self) -> bool {
+        self.stage == Stage::New && !self.has_request
+    }
+
+    /// Whether it could use a free permit in place of a job that is still queued.
+    fn is_ready(self) -> bool {
+        (self.stage == Stage::New || self.stage == Stage::Running && self.has_request) && !self.has_permit()
+    }
+
+    fn line(self) -> Line {
+        match self.stage {
+            _ if self.has_permit() => Line::Sharing,
+            Stage::Retry => Line::Retries,
+            Stage::New | Stage::Running | Stage::Resumed => Line::Ordinary,
+        }
     }
 
     pub(super) fn count_change(self, after: Self, meter: &mut Meter) {

@@ -74,6 +74,11 @@ impl Ranking {
         order.first().map(|rank| rank.queue)
     }
 
+    /// Whether a step waits only for the limits of the grain.
+    pub(super) fn has_ready(&self) -> bool {
+        !self.round_robin.is_empty()
+    }
+
     /// The delayed queue whose time comes first.
     pub(super) fn first_delayed(&self) -> Option<(Micros, QueueId)> {
         self.delayed.first().copied()

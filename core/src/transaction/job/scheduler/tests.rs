@@ -1,5 +1,6 @@
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -9,8 +10,9 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
-use crate::transaction::job::{Message, Request, Round};
+use crate::transaction::job::{Message, Request, Round, Runner};
 use crate::transaction::{RowChange, RowScan, StoredCall, StoredJob, Transaction};
+use crate::work::concurrency::{MAX_TOTAL_JOBS, share_of_open_jobs};
 
 const START: Duration = Duration::from_secs(1_000);
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -67,7 +69,7 @@ impl Grain {
         self.scheduler.store_steps(&mut self.jobs, turn);
         for (key, change) in transaction.rows {
             match change {
-                RowChange::Set(value) => self.rows.insert(key, value),
+                RowChange::Add(value) | RowChange::Set(value) => self.rows.insert(key, value),
                 _ => self.rows.remove(&key),
             };
         }
@@ -294,7 +296,8 @@ fn any_sequence_of_calls_keeps_counts_and_limits() {
         let job = JobId::copy_from_slice(&u128::to_be_bytes(1 + number));
         now += random.random_range(0..3) * MILLISECOND;
         match random.random_range(0..10) {
-            0 => scheduler.add(&job, Some(["a", "b", "c"][number as usize % 3])),
+            0 => scheduler.add(&job, Some(["a", "b", "c"][number as usize % 3]), number > 5, now),
+            1 if number.is_multiple_of(2) => scheduler.suspend(&job, now),
             1 => scheduler.withdraw(&job, now),
             2 => scheduler.revoke(&job, now),
             3 => {
@@ -324,4 +327,54 @@ fn queue_is_not_idle_while_its_round_is_not_stored() {
     grain.enqueue("tenant", 1, MILLISECOND);
     grain.read_round().unwrap();
     assert_eq!(grain.scheduler.idle_until(&grain.jobs, 1, grain.now), None);
+}
+
+#[test]
+fn more_than_a_thousand_full_queues_leave_room() {
+    let mut open = 0;
+    let mut shares = Vec::new();
+    while share_of_open_jobs(open) > 0 {
+        let share = (0..).find(|own| *own >= share_of_open_jobs(open + own)).unwrap();
+        shares.push(share);
+        open += share;
+    }
+    assert_eq!((&shares[..2], open), (&[2_800, 1_024][..], MAX_TOTAL_JOBS));
+    assert!(shares.len() > 1_100, "{}", shares.len());
+}
+
+#[test]
+fn queue_with_its_share_says_so_and_lets_another_run() {
+    let mut grain = Grain::new(Limit::NONE);
+    grain.enqueue("campaign", 3_000, SECOND);
+    grain.enqueue("small", 50, SECOND);
+    for _ in 0..150 {
+        let Some(round) = grain.read_round() else { continue };
+        let opened = Vec::from_iter(round.jobs().map(|(job, _)| job.clone()));
+        grain.turn(|jobs, turn| jobs.store_round(round, turn));
+        for job in &opened {
+            grain.scheduler.suspend(job, grain.now);
+        }
+    }
+    grain.now += 2 * SECOND;
+    grain.store_round();
+    let listed = grain.jobs.list_queues(&smtp());
+    let listed = Vec::from_iter(listed[1..].iter().map(|queue| (queue.open, queue.binding())));
+    assert_eq!(listed, [(2_750, Binding::OpenJobs), (50, Binding::None)]);
+}
+
+#[test]
+fn limits_of_the_grain_rewrite_no_row_of_a_queue() {
+    let mut grain = Grain::new(concurrency(1).with_rate(1, 2 * SECOND));
+    for queue in ["a", "b", "c", "d", "e", "f", "g", "h"] {
+        grain.enqueue(queue, 10, SECOND);
+    }
+    grain.run(2 * SECOND, 100 * MILLISECOND);
+    let row_of_last = |grain: &Grain| grain.jobs.backlog.queues.get(&QueueId::of(Some("h"))).cloned();
+    let mut bindings = BTreeSet::new();
+    for _ in 0..10 {
+        grain.run(SECOND / 2, 100 * MILLISECOND);
+        assert_eq!(row_of_last(&grain).unwrap().binding(), Binding::None);
+        bindings.insert(grain.jobs.list_queues(&smtp())[8].binding());
+    }
+    assert!(bindings.contains(&Binding::Concurrency) && bindings.contains(&Binding::Rate), "{bindings:?}");
 }

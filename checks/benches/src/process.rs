@@ -13,12 +13,20 @@ struct Stat {
 }
 
 /// Returns the CPU time of a process in microseconds.
-pub(crate) fn cpu(process: u32) -> f64 {
+#[must_use]
+pub fn cpu(process: u32) -> f64 {
     stat(process).unwrap().own_ticks as f64 * TICK
 }
 
+/// Returns the CPU time of the children that this process has waited for, in microseconds.
+#[must_use]
+pub fn cpu_of_ended_children() -> f64 {
+    stat(std::process::id()).unwrap().reaped_ticks as f64 * TICK
+}
+
 /// Returns the CPU time of a process and its past and present single-threaded children, except one, in microseconds.
-pub(crate) fn cpu_with_children(process: u32, except: u32) -> f64 {
+#[must_use]
+pub fn cpu_with_children(process: u32, except: u32) -> f64 {
     loop {
         let parent = stat(process).unwrap();
         let all = read_dir("/proc").unwrap().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
@@ -32,12 +40,15 @@ pub(crate) fn cpu_with_children(process: u32, except: u32) -> f64 {
     }
 }
 
-pub(crate) fn parent(process: u32) -> u32 {
+/// Returns the id of the parent of a process.
+#[must_use]
+pub fn parent(process: u32) -> u32 {
     stat(process).unwrap().parent
 }
 
 /// Returns the resident memory of a process in megabytes.
-pub(crate) fn resident(process: u32) -> f64 {
+#[must_use]
+pub fn resident(process: u32) -> f64 {
     let status = read_to_string(format!("/proc/{process}/status")).unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
     line.trim_end_matches("kB").trim().parse::<f64>().unwrap() * 1_024.0 / 1e6
