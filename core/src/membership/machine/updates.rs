@@ -155,8 +155,9 @@ impl Membership {
     pub(super) fn suspicion_expired(&mut self, member: MemberId) {
         self.suspicions.update_breaker(&mut self.cx);
         self.isolation.listen(&self.detector, &mut self.cx);
-        // A joining node may have received its table from one side of a partition.
-        let may_take_over = self.cx.phase != Phase::Joining
+        // A joining node may have received its table from one side of a partition. One that has left hears no
+        // refutations.
+        let may_take_over = self.cx.may_run_grains()
             && !self.needs_verdict(member)
             && self.partition.may_take_over(&self.suspicions, &self.cx);
         if may_take_over && !self.suspicions.are_evictions_halted() && !self.isolation.is_isolated() {

@@ -293,3 +293,13 @@ fn a_node_never_probes_itself() {
     node.run_to(5_000);
     assert_eq!(node.membership.stats().probes, 0);
 }
+
+#[test]
+fn node_that_has_left_declares_no_suspect_dead() {
+    let mut node = Node::new().among([up(B)]);
+    node.run_to(4900);
+    node.input(4900, Input::Leave);
+    node.input(4900, Input::Drained);
+    node.run_to(5800);
+    assert_eq!((node.membership.phase(), node.status(B)), (Phase::Leaving, Some(MemberStatus::Suspect)));
+}
