@@ -267,13 +267,13 @@ impl Request {
         Effect::Retry { after, refresh }
     }
 
-    /// An attempt that begins just before the deadline would hide why a grain cannot be activated. A deletion acts on
-    /// that cause.
+    /// An attempt that begins just before the deadline would hide why a grain is unavailable. A deletion acts on that
+    /// cause.
     const fn time_for_last_attempt(&self, failure: &Failure) -> Duration {
-        if matches!(failure, Failure::Unresolved(Unresolved::Unavailable(_))) {
-            self.policy.min
-        } else {
-            Duration::ZERO
+        match failure {
+            Failure::Unresolved(Unresolved::Unavailable(_))
+            | Failure::NotDelivered(NotDeliveredReason::TryAgain, _) => self.policy.min,
+            _ => Duration::ZERO,
         }
     }
 

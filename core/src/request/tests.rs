@@ -194,10 +194,12 @@ fn passed_deadline_says_whether_the_message_was_sent() {
 }
 
 #[test]
-fn last_retry_of_an_unavailable_activation_has_time() {
-    let failure = Failure::Unresolved(Unresolved::Unavailable("no disk".into()));
-    assert!(matches!(plain().handle(at(4_899), failure.clone(), LOW, || true), Effect::Retry { .. }));
-    assert_eq!(plain().handle(at(4_900), failure.clone(), LOW, || true), Effect::GiveUp(failure));
+fn last_retry_of_an_unavailable_grain_has_time() {
+    let activation = Failure::Unresolved(Unresolved::Unavailable("no disk".into()));
+    for failure in [activation, not_delivered(NotDeliveredReason::TryAgain)] {
+        assert!(matches!(plain().handle(at(4_899), failure.clone(), LOW, || true), Effect::Retry { .. }));
+        assert_eq!(plain().handle(at(4_900), failure.clone(), LOW, || true), Effect::GiveUp(failure));
+    }
 }
 
 #[test]
