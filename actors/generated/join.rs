@@ -39,7 +39,7 @@ impl ::prost::Name for Origin {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ResponseExtension {
-    /// How long ago the responder has formed its cluster, unless it has merged that with another one.
+    /// How long ago the cluster was formed, if the responder was running by then. Absent after a merge.
     #[prost(uint64, optional, tag = "101")]
     pub cluster_age_micros: ::core::option::Option<u64>,
 }

@@ -276,7 +276,7 @@ pub(crate) struct Joined {
     pub(crate) has_other_seeds: bool,
 }
 
-/// The member that has formed its cluster, and has accepted a join request.
+/// The member that has formed its cluster, or answers for it, and has accepted a join request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Founder {
     pub(crate) id: MemberId,

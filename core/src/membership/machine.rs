@@ -59,7 +59,7 @@ pub struct Membership {
     changed: bool,
     /// The next topology is published as [`InternalEvent::ClustersMerged`].
     has_merged: bool,
-    /// Set if this node has formed its cluster, until a merge.
+    /// Set if this process was running when its cluster was formed, until a merge.
     formed_at: Option<Timestamp>,
 }
 

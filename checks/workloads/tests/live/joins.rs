@@ -317,6 +317,18 @@ async fn members_that_start_together_have_no_warm_up() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn cold_start_has_no_warm_up_through_any_member() {
+    let site = Site::default();
+    let configs = [('a', "a"), ('b', "a"), ('c', "b")].map(|(host, seeds)| site.config(host, seeds));
+    let members = join_all(configs.map(|config| start(config.warm_up(10 * MINUTE)))).await;
+    until(|| members.iter().all(|(_, context)| context.health().is_ok())).await;
+
+    let later = start(site.config('d', "b").warm_up(10 * MINUTE)).await;
+    sleep(WARM_UP).await;
+    assert!(later.1.health().is_err(), "it warms up");
+}
+
+#[tokio::test(start_paused = true)]
 async fn member_that_starts_with_a_restarting_seed_warms_up() {
     let site = Site::default();
     let mut members = site.start_all("abc", "a").await;

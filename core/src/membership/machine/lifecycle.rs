@@ -81,7 +81,9 @@ impl Membership {
     }
 
     fn complete_join(&mut self) {
-        self.formed_at = self.cx.table.live().all(|record| record.stage() < Stage::Up).then_some(self.cx.now);
+        if self.cx.table.live().all(|record| record.stage() < Stage::Up) {
+            self.formed_at = Some(self.cx.now);
+        }
         self.joining.end(&mut self.cx);
         if !self.cx.is_witness_in_charge {
             self.partition.start(&mut self.cx);

@@ -9,7 +9,8 @@
 //!
 //! A warm-up protects a cluster that is older than the process. The member that has formed the cluster is its
 //! *founder*, and tells each joiner how long ago that was. A node that had started by then has no warm-up, so members
-//! that start together share the grains at once.
+//! that start together share the grains at once. Without a witness, such a node answers for the founder, because a
+//! joiner may ask only one member.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -58,7 +59,7 @@ impl Membership {
         self.warm_up = WarmUp { duration, withheld, ..WarmUp::default() };
     }
 
-    /// How long ago this member has formed its cluster, unless it has merged that with another one.
+    /// How long ago the cluster was formed, if this process was running by then. `None` after a merge.
     #[doc(hidden)]
     #[must_use]
     pub fn cluster_age(&self, now: Timestamp) -> Option<Duration> {
@@ -68,10 +69,13 @@ impl Membership {
     /// Reports that the next input is the founder's acceptance of a request that was sent at this time.
     #[doc(hidden)]
     pub fn note_founder(&mut self, founder: MemberId, cluster_age: Duration, asked_at: Timestamp) {
-        let has_started_before = asked_at.since_origin() > cluster_age || self.warm_up.has_read_roster_before(founder);
-        if has_started_before {
+        let formed_at = asked_at.since_origin().checked_sub(cluster_age).map(Timestamp::new);
+        if formed_at.is_some() || self.warm_up.has_read_roster_before(founder) {
             self.warm_up.duration = Duration::ZERO;
             self.cx.timers.cancel(Task::WarmUp);
+        }
+        if self.witnessed.is_none() && self.cx.phase != Phase::Up {
+            self.formed_at = formed_at;
         }
     }
 
