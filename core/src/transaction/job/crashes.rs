@@ -25,7 +25,8 @@ use crate::work::poison::{self, AfterCrash};
 /// A job *keeps crashing* from this many crashes on, unless its last attempt has ended in another way.
 const REPEATED_CRASHES: u32 = 3;
 
-/// For this long after a job was rejected for its crashes, others that keep crashing can pause their queue.
+/// For this long after a job was rejected for its crashes, others that keep crashing can pause their queue. The
+/// queue's row stays until the grain is active after that time.
 pub(super) const POISON_WINDOW: Duration = Duration::from_secs(60 * 60);
 
 impl StartedJob {

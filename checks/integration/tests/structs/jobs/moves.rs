@@ -159,10 +159,11 @@ async fn a_job_that_always_crashes_becomes_a_dead_letter() {
         cluster.crash(member).await;
         cluster.add_member_with(|config| config.kind(outside.kind())).await;
     }
-    // The row of its queue remembers the poison for an hour.
+    // The row of its queue remembers the poison for an hour. Only an active grain removes it.
     becomes(async || rows(&cluster, b'J').await.len(), 1).await;
     assert!(cluster.member(0).context().refused_calls().await.unwrap()[0].refusal().starts_with("DEADLY"));
     tokio::time::sleep(Duration::from_secs(60 * 60)).await;
+    worker.log().await.unwrap();
     await_end(&cluster).await;
 }
 
