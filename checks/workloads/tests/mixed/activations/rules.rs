@@ -120,7 +120,8 @@ fn is_split_brain(history: &History, first: &Activation, second: &Activation) ->
         && (is_stopped(first) || is_stopped(second) || is_cut_off_survivor(history, first, second))
 }
 
-/// Without a database, only a merge ends a second cluster. A warm-up keeps a late member from starting a singleton.
+/// Without a database, only a merge ends a second cluster. A warm-up keeps a late member from starting a singleton,
+/// unless a member joins it because the existing cluster does not respond.
 fn lack_contact(history: &History, first: &Activation, second: &Activation) -> bool {
     let period = first.began..second.began;
     let is_called = |it: &Activation| {
@@ -128,7 +129,8 @@ fn lack_contact(history: &History, first: &Activation, second: &Activation) -> b
         calls.any(|sent| sent.target == it.grain && sent.at < it.began)
     };
     let is_separated = |it: &Activation| {
-        history.has_late_network(it.process.host, &period) && (history.setup.warm_up.is_zero() || is_called(it))
+        let may_start = history.setup.warm_up.is_zero() || is_called(it) || history.is_silent(first.process, &period);
+        history.has_late_network(it.process.host, &period) && may_start
             || history.may_be_evicted(it.process.host, &period)
     };
     history.may_have_second_cluster(&period) && (is_separated(first) || is_separated(second))

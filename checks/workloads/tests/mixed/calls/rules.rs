@@ -195,7 +195,8 @@ fn may_overtake(history: &History, first: &Handled<'_>, second: &Handled<'_>) ->
     if first.sent.mode == Mode::OneWay {
         let is_slow = second.at.time >= first.sent.at.time + TIMEOUT / 2;
         return history.permits("One-way messages in flight may be lost or overtaken", is_broken)
-            || history.permits("The previous owner does not confirm the forwarding", is_slow);
+            || history.permits("The previous owner does not confirm the forwarding", is_slow)
+            || history.permits("the next owner leaves", path::next_owner_leaves(history, grain, &in_flight));
     }
 
     let is_retried =

@@ -20,18 +20,23 @@ const MIN_SILENCE: Duration = Duration::from_secs(2);
 const SETTLING_TIME: Duration = Duration::from_secs(1);
 
 /// A member that has stalled in its shutdown aborts its grains, and exits this soon without learning of its eviction.
+/// After a drain, it rejoins instead.
 const EXIT_DELAY: Duration = Duration::from_secs(1);
 
 impl History {
     /// Whether a process has lost its membership, and the faults of this period justify that. It may find out later.
     pub(crate) fn is_rightly_evicted(&self, process: ProcessId, period: &Range<Moment>) -> bool {
-        use ClusterEvent::{ActivationsDiscarded, Fenced};
+        use ClusterEvent::{ActivationsDiscarded, Fenced, Rejoined};
 
         let mut later = self.events_of(process).filter(|event| event.at.time >= period.start.time);
         self.may_be_evicted(process.host, period)
             && later.any(|event| match event.value {
                 Event::Cluster(Fenced { .. } | ActivationsDiscarded { .. }) => true,
                 Event::Ended => event.at.time <= period.end.time + EXIT_DELAY,
+                Event::Cluster(Rejoined { .. }) => {
+                    self.drain_of(process, period.end).is_some()
+                        && event.at.time <= period.end.time + EXIT_DELAY + SETTLING_TIME
+                }
                 _ => false,
             })
     }
@@ -165,16 +170,26 @@ impl History {
     }
 
     /// Whether faults separate a host from all other members at this moment. It does not matter which side they name.
-    /// A node that has started during a stall of the others knows none of them.
     pub(crate) fn is_isolated(&self, host: Host, at: Moment) -> bool {
         let moment = at..at;
         let others = self.processes_during(&moment).map(|process| process.host);
         let others = Vec::from_iter(others.filter(|other| ![host, Host::Client].contains(other)));
-        let all_stall =
-            || self.processes_during(&moment).all(|it| !others.contains(&it.host) || self.is_silent(it, &moment));
         self.is_partitioned(host, at)
-            || self.may_have_second_cluster(&moment) && all_stall()
             || !others.is_empty() && others.iter().all(|other| self.is_partitioned(*other, at))
+    }
+
+    /// Whether a process has stalled for the whole life of a newer one, which therefore cannot know it at this moment.
+    pub(crate) fn is_unknown_to(&self, stalled: ProcessId, newer: ProcessId, at: Moment) -> bool {
+        let start = self.events_of(newer).next().unwrap().at;
+        let stall = self.stall_at(stalled.host, start).filter(|_| stalled != newer);
+        stall.is_some_and(|stall| at.time < stall.at.time + stall.duration + SETTLING_TIME)
+    }
+
+    /// The stall of a host that is in progress at this moment.
+    pub(crate) fn stall_at(&self, host: Host, at: Moment) -> Option<Observed<Fault>> {
+        let stalls = self.faults().filter(|it| it.action == Action::Stall && Host::Member(it.member) == host);
+        let current = stalls.filter(|stall| stall.at < at && at.time < stall.at.time + stall.duration);
+        current.max_by_key(|stall| stall.at.time + stall.duration)
     }
 
     fn is_partitioned(&self, host: Host, at: Moment) -> bool {

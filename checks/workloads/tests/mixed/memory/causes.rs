@@ -67,6 +67,8 @@ pub(super) fn cause(history: &History, activation: &Activation) -> Option<Cause>
     let end = End { history, activation, life: activation.began..activation.ended? };
     let is_relay = activation.grain == Grain::Relay;
     let is_movable = Grain::MOVABLE.contains(&activation.grain);
+    // A lobby that is cut off skips its hook, and so has no parcel.
+    let has_parcel = activation.has_moved() || activation.is_cut_off() && activation.grain == Grain::Room;
     let cause = match activation.reason.as_deref() {
         None if history.crash_of(activation.process).is_some() => Cause::Crash,
         _ if end.is_deleted() => Cause::Deletion,
@@ -75,8 +77,10 @@ pub(super) fn cause(history: &History, activation: &Activation) -> Option<Cause>
         Some("panicked") if activation.grain == Grain::Lobby && end.has_planned_panic() => Cause::Panic,
         _ if is_relay && activation.has_moved() => Cause::Move,
         _ if end.is_evicted() => Cause::Eviction,
-        _ if is_movable && (activation.has_moved() || activation.is_cut_off()) && end.loses_a_merge() => {
-            Cause::InTransit(TransitCause::Merge)
+        _ if is_movable && has_parcel && end.loses_a_merge() => {
+            // A stop or a crash may have taken the state before the merge could.
+            let is_earlier = |it: &Cause| matches!(it, Cause::IdleOrStopped | Cause::InTransit(TransitCause::Crash));
+            end.cause_in_transit().filter(is_earlier).unwrap_or(Cause::InTransit(TransitCause::Merge))
         }
         _ if end.has_rival() => Cause::Replaced,
         Some("discarded") if end.loses_a_merge() => Cause::Replaced,

@@ -96,6 +96,11 @@ fn cause_on(history: &History, holder: ProcessId, period: &Range<Moment>) -> Opt
     if history.is_rightly_evicted(holder, period) {
         return Some(TransitCause::Eviction);
     }
+    // The next activation has begun in a second cluster.
+    let end = period.end..period.end;
+    if history.may_have_second_cluster(&end) && history.stall_at(holder.host, period.end).is_some() {
+        return Some(TransitCause::Merge);
+    }
     // A moment later, the same event would have cost the state on that host.
     if history.loses_process_beside(holder, &(departure_of(history, holder, period)..period.end))
         && lacks_a_host(history, period)
@@ -110,7 +115,8 @@ fn cause_on(history: &History, holder: ProcessId, period: &Range<Moment>) -> Opt
     let lacks_a_successor = if history.setup.waits_for_successor {
         has_waited && lacks_a_host(history, &last_chance)
     } else {
-        lacks_a_host(history, &shutdown) || history.is_isolated(holder.host, shutdown.start)
+        let is_known = |host, _| !history.is_unknown_to(host, holder, shutdown.start);
+        lacks_a_host_among(history, &shutdown, is_known) || history.is_isolated(holder.host, shutdown.start)
     };
     if lacks_a_successor {
         Some(TransitCause::NoSuccessor)
@@ -132,6 +138,11 @@ pub(crate) fn lacks_a_host(history: &History, period: &Range<Moment>) -> bool {
 
 /// Like [`lacks_a_host`], but ignores the members that join after `by`.
 pub(crate) fn lacks_a_host_that_joined(history: &History, by: Moment, period: &Range<Moment>) -> bool {
+    lacks_a_host_among(history, period, |_, joined| joined < by)
+}
+
+/// `counts` gets each process with the moment of its join.
+fn lacks_a_host_among(history: &History, period: &Range<Moment>, counts: impl Fn(ProcessId, Moment) -> bool) -> bool {
     use ClusterEvent::{Fenced, MemberQuarantined, MemberStatusChanged};
 
     let mut hosts = BTreeMap::new();
@@ -139,7 +150,10 @@ pub(crate) fn lacks_a_host_that_joined(history: &History, by: Moment, period: &R
         if hosts.is_empty() && event.at >= period.start {
             return true;
         }
-        if let Some(new) = started_member(&event.value).filter(|new| event.at < by && is_host(history, *new)) {
+        if let Some(new) = started_member(&event.value)
+            && event.process.is_some_and(|process| counts(process, event.at))
+            && is_host(history, new)
+        {
             hosts.insert(event.process, new);
         }
         match &event.value {

@@ -242,12 +242,15 @@ fn results_of<'a>(history: &'a History, job: &StoredJob) -> impl Iterator<Item =
     history.observed::<StepReturned>().filter(|returned| returned.step.job == job.number)
 }
 
-/// Whether this record repeats that of a time limit, directly after the success of the call that it has limited.
+/// Whether this record repeats that of a time limit, directly after the success of a concurrent call. A job cannot
+/// tell a wait in another branch from the call's own limit.
 fn is_reversal(job: &StoredJob, limit: &Step, at: Moment) -> bool {
     let mut earlier = job.records.iter().rev().filter(|record| record.at < at).map(|record| &record.step);
     let (Some(call), Some(first)) = (earlier.next(), earlier.next()) else { return false };
     let is_same = first.name == limit.name && first.ends_wait() && first.value == limit.value;
-    is_same && limit.name == format!("limit of {}", call.name) && !call.has_error()
+    let mut calls = job.plan.program.steps().filter(|(_, planned)| !planned.instruction.calls().is_empty());
+    let is_call = calls.any(|(id, _)| id.name() == call.name && id.index == call.number as usize);
+    is_same && is_call && !call.has_error()
 }
 
 fn may_be_woken(history: &History, job: &StoredJob, at: Moment) -> bool {
