@@ -271,8 +271,9 @@ impl Request {
     /// cause.
     const fn time_for_last_attempt(&self, failure: &Failure) -> Duration {
         match failure {
-            Failure::Unresolved(Unresolved::Unavailable(_))
-            | Failure::NotDelivered(NotDeliveredReason::TryAgain, _) => self.policy.min,
+            Failure::Unresolved(Unresolved::Unavailable(_)) => self.policy.min,
+            // An active grain answers quickly, and a call with a short timeout must keep its retry.
+            Failure::NotDelivered(NotDeliveredReason::TryAgain, _) => Duration::from_millis(5),
             _ => Duration::ZERO,
         }
     }

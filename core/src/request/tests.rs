@@ -196,9 +196,9 @@ fn passed_deadline_says_whether_the_message_was_sent() {
 #[test]
 fn last_retry_of_an_unavailable_grain_has_time() {
     let activation = Failure::Unresolved(Unresolved::Unavailable("no disk".into()));
-    for failure in [activation, not_delivered(NotDeliveredReason::TryAgain)] {
-        assert!(matches!(plain().handle(at(4_899), failure.clone(), LOW, || true), Effect::Retry { .. }));
-        assert_eq!(plain().handle(at(4_900), failure.clone(), LOW, || true), Effect::GiveUp(failure));
+    for (failure, too_late) in [(activation, 4_900), (not_delivered(NotDeliveredReason::TryAgain), 4_945)] {
+        assert!(matches!(plain().handle(at(too_late - 1), failure.clone(), LOW, || true), Effect::Retry { .. }));
+        assert_eq!(plain().handle(at(too_late), failure.clone(), LOW, || true), Effect::GiveUp(failure));
     }
 }
 
