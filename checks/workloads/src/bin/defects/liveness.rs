@@ -94,7 +94,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "ColdStartWarmsUp",
         rule: "deploy_completes",
         file: "core/src/membership/machine/warm_up.rs",
-        text: "if has_started_before",
-        replacement: "$0 && !$ON",
+        text: "formed_at.is_some() || self.warm_up.has_read_roster_before(founder)",
+        replacement: "($0) && !$ON",
     },
 ];

@@ -129,7 +129,9 @@ fn lack_contact(history: &History, first: &Activation, second: &Activation) -> b
         calls.any(|sent| sent.target == it.grain && sent.at < it.began)
     };
     let is_separated = |it: &Activation| {
-        let may_start = history.setup.warm_up.is_zero() || is_called(it) || history.is_silent(first.process, &period);
+        let is_joined =
+            !is_last_member(history, it, it.began) && history.is_silent(first.process, &(it.began..it.began));
+        let may_start = history.setup.warm_up.is_zero() || is_called(it) || is_joined;
         history.has_late_network(it.process.host, &period) && may_start
             || history.may_be_evicted(it.process.host, &period)
     };
@@ -143,8 +145,8 @@ fn serve_apart(history: &History, first: &Activation, second: &Activation) -> bo
     let has_ended = history.is_forgotten_rival(second) && second.ended.as_ref() < next_turn;
     let is_split = history.may_be_split([first.process.host, second.process.host], &(second.began..second.began));
     let is_silent = next_turn.is_some_and(|turn| history.is_silent(second.process, &(second.began..*turn)));
-    let has_just_formed = history.member_of(second.process, first.began) != second.member
-        && history.stall_before(second.process.host, second.began).is_some();
+    let stall = history.stall_before(second.process.host, second.began);
+    let has_just_formed = stall.is_some_and(|stall| history.member_of(second.process, stall) != second.member);
     lack_contact(history, first, second) && (is_split || has_ended || is_silent || has_just_formed)
 }
 

@@ -155,6 +155,13 @@ impl History {
             || self.faults().any(|fault| hits(&fault) && overlaps(&fault))
     }
 
+    /// Whether a process does not respond when a stalled member resumes within a period.
+    pub(crate) fn is_silent_after_a_stall(&self, process: ProcessId, period: &Range<Moment>) -> bool {
+        let ends = self.faults().filter(|fault| fault.action == Action::Stall).map(|it| it.at.time + it.duration);
+        let mut ends = ends.filter(|end| (period.start.time..=period.end.time).contains(end));
+        ends.any(|end| self.is_silent(process, &(self.moment_at(end)..self.moment_at(end + 2 * SETTLING_TIME))))
+    }
+
     /// Whether a member was unresponsive, so that others may have had to wait for it.
     pub(crate) fn has_silent_member(&self, period: &Range<Moment>) -> bool {
         self.faults_during(period).any(|fault| silences(&fault) || is_crash(&fault))
@@ -186,7 +193,7 @@ impl History {
     }
 
     /// The stall of a host that is in progress at this moment.
-    pub(crate) fn stall_at(&self, host: Host, at: Moment) -> Option<Observed<Fault>> {
+    fn stall_at(&self, host: Host, at: Moment) -> Option<Observed<Fault>> {
         let stalls = self.faults().filter(|it| it.action == Action::Stall && Host::Member(it.member) == host);
         let current = stalls.filter(|stall| stall.at < at && at.time < stall.at.time + stall.duration);
         current.max_by_key(|stall| stall.at.time + stall.duration)

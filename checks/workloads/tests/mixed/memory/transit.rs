@@ -57,7 +57,16 @@ pub(super) fn cause(history: &History, grain: Grain, transit: &Range<Moment>) ->
     }
     let receivers = reports(history, grain, transit, |kind| matches!(kind, ActivityKind::StateArrived));
     holders.extend(receivers.last().map(|(process, _)| (*process, transit.end)));
-    holders.into_iter().filter_map(|(process, end)| cause_on(history, process, &(transit.start..end))).min()
+    let cause =
+        holders.into_iter().filter_map(|(process, end)| cause_on(history, process, &(transit.start..end))).min();
+    let is_replaced = receivers.last().is_some_and(|(holder, _)| is_replaced_in_a_stall(history, *holder, transit.end));
+    cause.or(is_replaced.then_some(TransitCause::Merge))
+}
+
+/// Whether an activation begins at this moment in a second cluster, which has formed while the holder stalls.
+fn is_replaced_in_a_stall(history: &History, holder: ProcessId, at: Moment) -> bool {
+    let next = history.activations.iter().find(|activation| activation.began == at);
+    history.may_have_second_cluster(&(at..at)) && next.is_some_and(|it| history.is_unknown_to(holder, it.process, at))
 }
 
 /// Whether the holder of a state drops it together with its activations. That alone excuses no loss.
@@ -95,11 +104,6 @@ fn cause_on(history: &History, holder: ProcessId, period: &Range<Moment>) -> Opt
     }
     if history.is_rightly_evicted(holder, period) {
         return Some(TransitCause::Eviction);
-    }
-    // The next activation has begun in a second cluster.
-    let end = period.end..period.end;
-    if history.may_have_second_cluster(&end) && history.stall_at(holder.host, period.end).is_some() {
-        return Some(TransitCause::Merge);
     }
     // A moment later, the same event would have cost the state on that host.
     if history.loses_process_beside(holder, &(departure_of(history, holder, period)..period.end))

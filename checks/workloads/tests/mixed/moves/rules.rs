@@ -36,7 +36,7 @@ fn grain_never_starts_from_an_older_state(history: &History) -> Verdict {
             let is_split = history.may_be_split(hosts, &(start..end));
             // A member that has stalled cannot learn of a second cluster that does not respond.
             let is_hidden = history.may_have_second_cluster(&(start..end))
-                && history.is_silent(old.activation.process, &(old.opened.at..new.opened.at));
+                && history.is_silent_after_a_stall(old.activation.process, &(old.opened.at..new.opened.at));
             ensure!(history.permits("Split brain", is_split || is_hidden), "{:?} follows {:?}", new.opened, old.opened);
             continue;
         }

@@ -250,7 +250,8 @@ fn is_reversal(job: &StoredJob, limit: &Step, at: Moment) -> bool {
     let is_same = first.name == limit.name && first.ends_wait() && first.value == limit.value;
     let mut calls = job.plan.program.steps().filter(|(_, planned)| !planned.instruction.calls().is_empty());
     let is_call = calls.any(|(id, _)| id.name() == call.name && id.index == call.number as usize);
-    is_same && is_call && !call.has_error()
+    // The steps of a branch have the same name.
+    is_same && is_call && limit.name != call.name && !call.has_error()
 }
 
 fn may_be_woken(history: &History, job: &StoredJob, at: Moment) -> bool {
