@@ -69,7 +69,8 @@ impl Membership {
     /// Reports that the next input is the founder's acceptance of a request that was sent at this time.
     #[doc(hidden)]
     pub fn note_founder(&mut self, founder: MemberId, cluster_age: Duration, asked_at: Timestamp) {
-        let formed_at = asked_at.since_origin().checked_sub(cluster_age).map(Timestamp::new);
+        let head_start = asked_at.since_origin().saturating_sub(cluster_age);
+        let formed_at = (!head_start.is_zero()).then_some(Timestamp::new(head_start));
         if formed_at.is_some() || self.warm_up.has_read_roster_before(founder) {
             self.warm_up.duration = Duration::ZERO;
             self.cx.timers.cancel(Task::WarmUp);
