@@ -7,7 +7,7 @@ use gristmill::monitoring::MetricsSnapshot;
 use gristmill_core::transaction::keys::Table;
 
 use super::causes::{Cause, cause};
-use super::transit::{TransitCause, is_reported, lacks_a_host};
+use super::transit::{TransitCause, is_lost_on_arrival, is_reported, lacks_a_host};
 use crate::change::{ExecutionId, Grain, Hook};
 use crate::feature::{Rule, Verdict, ensure, rules};
 use crate::grains::Receipt;
@@ -88,7 +88,8 @@ fn loss_on_a_running_member_is_counted(history: &History) -> Verdict {
             // The members keep running while their metrics are read.
             let is_earlier = |it: &Activation| it.ended.is_none_or(|ended| ended.time <= last.at.time);
             let own = losses.iter().filter(|loss| loss.activation.process == last.of && is_earlier(loss.activation));
-            let expected: Vec<_> = own.filter(|loss| counter.includes(loss)).collect();
+            let is_counted = |loss: &&Loss<'_>| counter.includes(loss) && !is_lost_on_arrival(history, loss.activation);
+            let expected: Vec<_> = own.filter(is_counted).collect();
             let counted = counter.read(&last.metrics);
             ensure!(counted >= expected.len() as u64, "{counter:?} is {counted} despite {expected:?}");
             if !expected.is_empty() {

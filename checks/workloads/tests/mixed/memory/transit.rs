@@ -84,6 +84,16 @@ pub(super) fn is_reported(history: &History, activation: &Activation) -> bool {
     !reports(history, activation.grain, &later, |kind| matches!(kind, ActivityKind::StateLost { .. })).is_empty()
 }
 
+/// Whether another member has received the unsaved changes of a tracker, and has reported their loss instead.
+pub(super) fn is_lost_on_arrival(history: &History, activation: &Activation) -> bool {
+    let Some(ended) = activation.ended.filter(|_| activation.grain == Grain::Tracker) else { return false };
+    let transit = ended..history.moment_at(ended.time + MAX_TRANSIT);
+    let losses = reports(history, activation.grain, &transit, |kind| matches!(kind, ActivityKind::StateLost { .. }));
+    let arrivals = reports(history, activation.grain, &transit, |kind| matches!(kind, ActivityKind::StateArrived));
+    let mut receivers = arrivals.iter().filter(|(process, _)| *process != activation.process);
+    receivers.any(|(receiver, _)| losses.iter().any(|(process, _)| process == receiver))
+}
+
 fn reports(
     history: &History,
     grain: Grain,
