@@ -22,9 +22,9 @@ fn same_seed_gives_same_history() {
 /// A seed that has revealed a rare defect. It is tried first, but a code change may have altered its history.
 fn recorded_seed(defect: Defect, rule: &str) -> Option<u64> {
     match (defect, rule) {
-        (Defect::BlindCheck, "T5") => Some(920),
-        (Defect::NoRelease, "D1") => Some(168),
-        (Defect::EarlyHorizon, "T2") => Some(440),
+        (Defect::BlindCheck, "T5") => Some(1305),
+        (Defect::NoRelease, "D1") => Some(181),
+        (Defect::EarlyHorizon, "T2") => Some(811),
         _ => None,
     }
 }
