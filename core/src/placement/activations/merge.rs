@@ -260,11 +260,11 @@ impl Reports<'_> {
     /// The ends in other clusters, if the holder's states were out of service.
     fn ends_that_outdate(&self, holder: MemberId) -> Vec<&EndedGrains> {
         let own = self.precedence(holder);
-        let has_waited = self.0.get(&holder).is_some_and(|(standing, _)| standing.awaits_successor);
-        // A member that has stalled may have missed that the oldest member of its cluster has left. So only another
-        // time of formation proves that a member is in another cluster.
-        let has_missed = |other: Precedence| has_waited || !own.is_current && other.formed_at != own.formed_at;
-        let is_rival = |other: Precedence| other.is_current && other.oldest != own.oldest && has_missed(other);
+        let was_out = self.0.get(&holder).is_some_and(|(standing, _)| standing.is_out_of_service());
+        // A member may have missed that the oldest member of its cluster has left. So only another time of formation
+        // proves that a member is in another cluster.
+        let is_foreign = |other: Precedence| other.oldest != own.oldest && other.formed_at != own.formed_at;
+        let is_rival = |other: Precedence| was_out && other.is_current && is_foreign(other);
         self.0.values().filter(|(other, _)| is_rival(other.precedence)).map(|(_, ended)| *ended).collect()
     }
 }

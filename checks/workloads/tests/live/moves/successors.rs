@@ -254,6 +254,8 @@ fn parcel_does_not_start_on_a_host_of_another_cluster() {
         };
         let old = start(config("a").seeds(["a:7", "x:7"])).await;
         add(&old.context, 0).await;
+        // Clusters are told apart by the microsecond of their formation.
+        sleep(SECOND).await;
         network.partition("a", "x");
         let (time, new) = tokio::join!(replace(&old), async {
             let new = start(config("x")).await;

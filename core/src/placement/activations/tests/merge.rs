@@ -154,6 +154,27 @@ fn end_in_the_other_cluster_outdates_only_a_stalled_state() {
 }
 
 #[test]
+fn end_in_its_own_cluster_outdates_no_waiting_state() {
+    for is_own_cluster in [true, false] {
+        let merged = rendezvous(2, [1, 2]);
+        let grain = (0..).map(identity).find(|grain| merged.owner(grain).is_some_and(|owner| owner.id == ME)).unwrap();
+        let mut node = DirectoryNode::alone();
+        node.runs(1, &grain);
+        let version = TopologyVersion::new(2);
+        let start = MergeStart { version, has_stalled: false, awaits_successor: true, trusts_peers: false };
+        node.output(InternalInput::RestartHandover(start));
+        node.topology(2, [1, 2]);
+
+        let mut other = precedence(true, 1, 2);
+        if is_own_cluster {
+            other.formed_at = node.own_report().standing.precedence.formed_at;
+        }
+        let effects = node.gets_report(OTHER, Vec::new(), report(other, ended(&grain))).effects;
+        assert_eq!(effects, Vec::from_iter((!is_own_cluster).then(own_discard)), "{is_own_cluster}");
+    }
+}
+
+#[test]
 fn own_end_outdates_the_state_of_a_stalled_member() {
     let (mut node, grain) = DirectoryNode::merging(false, &[1, 2]);
     node.ended(1, DeactivationReason::Idle);
