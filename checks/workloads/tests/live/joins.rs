@@ -340,6 +340,27 @@ async fn member_that_starts_with_a_restarting_seed_warms_up() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn address_that_is_recycled_during_a_join_merges_nothing() {
+    let site = Site::default();
+    let mut staging = site.start_all("abc", "a").await;
+    let mut production = site.start_all("x", "x").await;
+    site.network.partition("d", "b");
+    let recycle = async {
+        sleep(SECOND).await;
+        staging.pop().unwrap().0.shutdown(Shutdown::immediate()).await.unwrap();
+        sleep(3 * SECOND).await;
+        production.push(start(site.config('c', "x")).await);
+        sleep(3 * SECOND).await;
+        site.network.heal();
+    };
+    let (joined, ()) = tokio::join!(start(site.config('d', "ac")), recycle);
+    staging.push(joined);
+
+    sleep(WARM_UP).await;
+    assert_eq!(Vec::from_iter(staging.iter().chain(&production).map(size)), [3, 3, 3, 2, 2]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn recycled_address_merges_no_clusters() {
     capture_log();
     // The seeds of the second cluster include the address, as a DNS name would, or do not.

@@ -1,8 +1,8 @@
 //! Keeps two clusters apart that have the same name and secret, if one gets a former address of the other.
 //!
-//! Members contact the addresses of former members, and a node that rejoins does too. Such a request has the sender's
+//! Members contact the addresses of former members, and a joining node may too. Such a request has the sender's
 //! [`Origin`], and the receiver accepts it only if they are related. Any other request goes to a seed at which the
-//! sender has never had a member, so it is trusted.
+//! sender knows of no former member, so it is trusted.
 //!
 //! A rejection cannot split a cluster whose nodes have the same seeds, because those relate them.
 
@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use gristmill_messages::MemberId;
 
 use super::{Joining, members};
-use crate::member::Address;
+use crate::member::{Address, MemberStatus};
 use crate::membership::context::{Context, Phase};
 use crate::membership::protocol::event::SeedFailure;
 use crate::membership::table::record::Record;
@@ -36,8 +36,10 @@ impl Joining {
         let recorded = || cx.table.others().iter().find(|it| it.member().address == *receiver).map(|it| it.id());
         let former_member = self.contacts.get(receiver).copied().flatten().or_else(recorded);
         let is_seed = self.listed.contains(receiver);
-        let is_trusted =
-            if cx.phase == Phase::Joining { self.cut_off.is_none() } else { is_seed && former_member.is_none() };
+        let is_trusted = match cx.phase {
+            Phase::Joining => !self.may_be_recycled(receiver, cx),
+            _ => is_seed && former_member.is_none(),
+        };
         (!is_trusted).then(|| {
             // A member that is still listed at that address may have ended.
             let members = member_addresses(cx).filter(|address| *address != receiver).take(MAX_ADDRESSES);
@@ -45,6 +47,14 @@ impl Joining {
             let addresses = self.seed_addresses().take(MAX_ADDRESSES).chain(members).chain([own]).cloned().collect();
             Origin { former_member, is_seed, addresses }
         })
+    }
+
+    /// Whether a joining node has known a member at this address that may have ended since.
+    pub(super) fn may_be_recycled(&self, address: &Address, cx: &Context) -> bool {
+        let records = || cx.table.others().iter().filter(|record| record.member().address == *address);
+        let may_have_ended =
+            records().next().is_some() && records().all(|it| it.is_gone() || it.status() == MemberStatus::Suspect);
+        self.cut_off.is_some() || may_have_ended && !self.follows_roster
     }
 
     /// Whether a request comes from this node's cluster, or from one that it should merge with.
