@@ -120,8 +120,7 @@ fn is_split_brain(history: &History, first: &Activation, second: &Activation) ->
         && (is_stopped(first) || is_stopped(second) || is_cut_off_survivor(history, first, second))
 }
 
-/// Without a database, only a merge ends a second cluster. A warm-up keeps a late member from starting a singleton,
-/// unless a member joins it because the existing cluster does not respond.
+/// Without a database, only a merge ends a second cluster. A warm-up keeps a late member from starting a singleton.
 fn lack_contact(history: &History, first: &Activation, second: &Activation) -> bool {
     let period = first.began..second.began;
     let is_called = |it: &Activation| {
@@ -129,10 +128,7 @@ fn lack_contact(history: &History, first: &Activation, second: &Activation) -> b
         calls.any(|sent| sent.target == it.grain && sent.at < it.began)
     };
     let is_separated = |it: &Activation| {
-        let is_joined =
-            !is_last_member(history, it, it.began) && history.is_silent(first.process, &(it.began..it.began));
-        let may_start = history.setup.warm_up.is_zero() || is_called(it) || is_joined;
-        history.has_late_network(it.process.host, &period) && may_start
+        history.has_late_network(it.process.host, &period) && (history.setup.warm_up.is_zero() || is_called(it))
             || history.may_be_evicted(it.process.host, &period)
     };
     history.may_have_second_cluster(&period) && (is_separated(first) || is_separated(second))

@@ -32,12 +32,6 @@ pub(super) fn is_broken(history: &History, sent: &Observed<Sent>, period: &Range
     })
 }
 
-/// Whether a grain both arrives at a member and moves on within a period, because the workload drains that member.
-pub(super) fn next_owner_leaves(history: &History, grain: Grain, period: &Range<Moment>) -> bool {
-    let mut arrived = history.activations.iter().filter(|it| it.grain == grain && period.contains(&it.began));
-    arrived.any(|it| it.ended.is_some_and(|end| period.contains(&end) && history.drain_of(it.process, end).is_some()))
-}
-
 pub(super) fn stays_active(history: &History, grain: Grain, period: &Range<Moment>) -> bool {
     let before = ..period.start;
     let last = history.activities(grain, &before).filter(|it| matches!(it, Activated | Deactivated { .. })).last();

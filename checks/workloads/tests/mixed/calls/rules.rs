@@ -4,9 +4,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use gristmill::CallError;
-use gristmill::monitoring::ClusterEvent;
 use gristmill_testkit::FaultKind;
-use gristmill_testkit::internal::{Action, Event, Fault, Host};
+use gristmill_testkit::internal::{Action, Fault, Host};
 
 use super::path;
 use crate::caller::{Accepted, Mode, Returned, Sent, TIMEOUT};
@@ -196,21 +195,14 @@ fn may_overtake(history: &History, first: &Handled<'_>, second: &Handled<'_>) ->
     if first.sent.mode == Mode::OneWay {
         let is_slow = second.at.time >= first.sent.at.time + TIMEOUT / 2;
         return history.permits("One-way messages in flight may be lost or overtaken", is_broken)
-            || history.permits("The previous owner does not confirm the forwarding", is_slow)
-            || history.permits("the next owner leaves", path::next_owner_leaves(history, grain, &in_flight));
+            || history.permits("The previous owner does not confirm the forwarding", is_slow);
     }
 
     let is_retried =
         history.is_deactivated(grain, &in_flight) || history.fails_to_activate(grain, &in_flight) || is_broken;
-    let may_be_stale = may_address_ended_activation(history, first.sent);
-    let is_one_way = second.sent.mode == Mode::OneWay;
-    let learns_of_a_move = history.events.iter().any(|event| {
-        let is_topology = matches!(event.value, Event::Cluster(ClusterEvent::TopologyUpdated(_)));
-        is_topology && event.process == first.sent.process && in_flight.contains(&event.at)
-    });
+    let may_be_stale = second.sent.mode == Mode::OneWay && may_address_ended_activation(history, first.sent);
     history.permits("A call is sent and then retried", is_retried)
-        || history.permits("One-way messages in the burst may overtake its calls", may_be_stale && is_one_way)
-        || history.permits("learns of the deactivation from another source", may_be_stale && learns_of_a_move)
+        || history.permits("One-way messages in the burst may overtake its calls", may_be_stale)
 }
 
 /// A node knows the current activation once that has answered a call that was sent during its life. An earlier call may
