@@ -4,7 +4,7 @@
 # The build context must contain Cargo.lock and all path dependencies.
 
 # Both stages use the same Debian release, because the program links its C library.
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 ARG PACKAGE=replica
 ARG BINARY=$PACKAGE
 WORKDIR /source

@@ -39,7 +39,7 @@ built_libraries() {
     if [ -s "${LIBRARIES_LOG:-}" ]; then
         cat "$LIBRARIES_LOG"
     else
-        cargo test --locked --quiet --workspace --no-run --message-format json | grep -o '/[^"]*\.rlib'
+        cargo test --locked --quiet --workspace --no-run --message-format json | grep -oE '/[^"]*\.(rlib|so)'
     fi
 }
 
@@ -52,8 +52,8 @@ await() {
     done
 }
 
-# Playwright needs Node.js 20, and Debian 12 has 18.
-has_node() { command -v npm >/dev/null && node -e 'process.exit(+(parseInt(process.versions.node) < 20))' 2>/dev/null; }
+# The Node.js of Debian is too old.
+has_node() { command -v npm >/dev/null && node -e 'process.exit(+(parseInt(process.versions.node) < 26))' 2>/dev/null; }
 
 # Selects the Node.js that `.ci/setup` installs, unless the machine has a suitable one. Fails if there is neither.
 use_node() { has_node || { PATH=$CONDA_TOOLS-node/bin:$PATH && has_node; }; }

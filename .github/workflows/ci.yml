@@ -26,7 +26,7 @@ jobs:
     timeout-minutes: ${{ github.event_name == 'schedule' && 300 || 180 }}
     container:
       # .ci/setup needs root on Debian. Some tests create network namespaces and mount file systems.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --privileged
     steps:
       - uses: actions/checkout@v5
@@ -37,6 +37,9 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
       # The checkout belongs to the runner's user.
       - run: chown -R root .
       # Only .ci/explore needs this target.

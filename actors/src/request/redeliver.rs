@@ -135,6 +135,7 @@ impl Redelivery {
     }
 
     /// Sends a one-way message to another member.
+    #[allow(clippy::result_large_err, reason = "the caller puts the message back into its queue")]
     async fn forward(&self, pid: &Pid, message: Envelope, deadline: Instant) -> Result<(), (Envelope, AttemptError)> {
         let Pid::Remote { endpoint, activation } = pid else { return Ok(()) };
         let (name, data) = message.wrapped();

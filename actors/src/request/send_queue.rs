@@ -298,7 +298,7 @@ impl QueueSender {
             for (position, Queued { message, .. }) in queue.range_mut(position..=last.unwrap_or(position)) {
                 let encoded = Encoded(message.name.clone(), message.data.clone());
                 match self.attempts(message, &encoded).backoff(&mut message.retries, failure.clone().into()) {
-                    Ok(after) => message.retry_at = Some(Instant::now() + after).filter(|_| !after.is_zero()),
+                    Ok(after) => message.retry_at = (!after.is_zero()).then(|| Instant::now() + after),
                     Err(error) => errors.push((*position, error)),
                 }
             }

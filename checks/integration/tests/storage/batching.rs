@@ -72,7 +72,7 @@ async fn batch_applies_every_kind_of_change() {
             let value = vec![round, number].into();
             let (old, new) = match (number + round) % 5 {
                 0 => (None, NewState::Nothing),
-                1 | 2 => (Some(version - 1).filter(|_| round > 0), NewState::Record(record(version, b"new"))),
+                1 | 2 => ((round > 0).then(|| version - 1), NewState::Record(record(version, b"new"))),
                 3 => (Some(version - 1), NewState::Version(version)),
                 _ => (Some(version - 1), NewState::Nothing),
             };

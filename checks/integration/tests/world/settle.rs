@@ -29,7 +29,7 @@ pub(crate) struct Service {
 
 impl Service {
     fn request(&self) -> Result<(), CallError> {
-        if self.failures_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok() {
+        if self.failures_left.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok() {
             return Err(CallError::failed("the service is down"));
         }
         self.done.fetch_add(1, Ordering::SeqCst);

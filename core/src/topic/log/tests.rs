@@ -239,7 +239,8 @@ impl World {
                 self.network.push((0, 0, to, call));
                 silence
             } else {
-                Some(self.receive(to, call)).filter(|_| !self.fails(15)).unwrap_or(silence)
+                let answer = self.receive(to, call);
+                if self.fails(15) { silence } else { answer }
             };
             if let Some(Flight(_, _, answers)) = self.flights.get_mut(&flight) {
                 answers[index] = Some(outcome);

@@ -84,7 +84,7 @@ impl Service {
 
     async fn deliver(self: Arc<Self>, subscriber: i64) {
         let mut log = self.log.subscribe();
-        for position in 0.. {
+        for position in 0..usize::MAX {
             let Message { id, cents } = log.wait_for(|log| log.len() > position).await.unwrap()[position];
             self.delivering.query(|only| &only.0, &[&id, &subscriber, &cents]).await.unwrap();
             tally::count_handler();
