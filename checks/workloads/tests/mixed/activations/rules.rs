@@ -1,6 +1,7 @@
 //! The pages on activations, membership and partitions in `docs/semantics/`.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use gristmill::generated::simulation::ActivityKind;
 use gristmill::monitoring::ClusterEvent;
@@ -21,6 +22,9 @@ pub(super) const RULES: &[Rule] = rules![
     evicted_member_starts_no_turn,
     each_grain_answers_after_the_recovery,
 ];
+
+/// A read of the roster that was lost in a fault delays the next one by this long.
+const WITNESS_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn activation_runs_one_turn_at_a_time(history: &History) -> Verdict {
     let mut running = BTreeSet::new();
@@ -152,7 +156,7 @@ fn is_cut_off_survivor(history: &History, first: &Activation, second: &Activatio
     let is_cut_off = history.faults().any(|fault| {
         fault.value.action == Action::Disconnect
             && first.process.host == Host::Member(fault.value.member)
-            && (fault.at.time..fault.at.time + fault.value.duration).contains(&second.began.time)
+            && (fault.at.time..fault.at.time + fault.value.duration + WITNESS_TIMEOUT).contains(&second.began.time)
     });
     let may_survive = history.setup.membership == Membership::Majority || is_last_member(history, first, second.began);
     may_survive && is_cut_off && !is_one_cluster(history, first, second)
