@@ -36,8 +36,9 @@ pub(crate) use self::departure::SharedDeparture;
 pub(crate) use self::inbox::{Inbox, MAX_PEER_MESSAGES, PeerRequest, not_delivered};
 pub use self::message::MemberInfo;
 pub(crate) use self::message::{
-    DeliveryMessage, Founder, GossipExport, GossipMessage, Joined, MemberListMessage, NotJoined, PidCacheMessage,
-    PlacementMessage, Published, TimedOutCall, TopicStream, TopologyAnswer, TopologyRequestError, Update, Values,
+    DeliveryMessage, GossipExport, GossipMessage, Joined, MemberListMessage, NotJoined, PidCacheMessage,
+    PlacementMessage, Published, Responder, TimedOutCall, TopicStream, TopologyAnswer, TopologyRequestError, Update,
+    Values,
 };
 use self::tables::activations::LocalActivations;
 pub(crate) use self::tables::admission::{Admission, AdmissionPermit, Subqueue, Work};

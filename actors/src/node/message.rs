@@ -49,7 +49,7 @@ pub(crate) enum MemberListMessage {
     JoinAnswered {
         address: Address,
         answer: Result<JoinAnswer, ContactFailure>,
-        founder: Option<Founder>,
+        responder: Option<Responder>,
     },
     /// A seed accepts connections, but does not answer in time.
     Busy,
@@ -276,11 +276,12 @@ pub(crate) struct Joined {
     pub(crate) has_other_seeds: bool,
 }
 
-/// The member that has formed its cluster, or answers for it, and has accepted a join request.
+/// The node that has answered a join request.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Founder {
+pub(crate) struct Responder {
     pub(crate) id: MemberId,
-    pub(crate) cluster_age: Duration,
+    /// Known only to the founder of its cluster, and to a member that answers for it.
+    pub(crate) cluster_age: Option<Duration>,
     /// When this node has sent the request.
     pub(crate) asked_at: Timestamp,
 }

@@ -116,8 +116,8 @@ impl Actor for MemberListActor {
             MemberListMessage::Revisit(addresses) => state.revisit(&myself, addresses),
             MemberListMessage::Busy => state.membership.seed_is_busy(state.node.clock.now()),
             MemberListMessage::Membership(input) => state.step(&myself, input),
-            MemberListMessage::JoinAnswered { address, answer, founder } => {
-                state.join_answered(&myself, address, answer, founder);
+            MemberListMessage::JoinAnswered { address, answer, responder } => {
+                state.join_answered(&myself, address, answer, responder);
             }
             MemberListMessage::Witness(outcome) => {
                 state.step(&myself, InternalInput::OperationCompleted(outcome));

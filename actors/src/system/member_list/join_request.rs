@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::call::schema::join::{self as schema, RequestExtension, ResponseExtension};
 use crate::node::peers::ContactError;
-use crate::node::{Founder, Node};
+use crate::node::{Node, Responder};
 use crate::system::extended::Extended;
 
 pub(super) type Request = Extended<JoinRequest, RequestExtension>;
@@ -34,7 +34,7 @@ impl Request {
         node: &Node,
         address: &Address,
         deadline: Instant,
-    ) -> Result<(JoinAnswer, Option<Founder>), ContactFailure> {
+    ) -> Result<(JoinAnswer, Responder), ContactFailure> {
         let asked_at = node.clock.now();
         let asked = node.peers.contact::<_, Response>(address, self, SystemActor::MemberList, deadline);
         let (id, Response { message, extension }) = asked.await.map_err(|error| match error {
@@ -45,7 +45,7 @@ impl Request {
         })?;
         let answer = message.try_into().map_err(|error: WireError| ContactFailure::Unreachable(error.to_string()))?;
         let cluster_age = extension.cluster_age_micros.map(Duration::from_micros);
-        Ok((answer, cluster_age.map(|cluster_age| Founder { id, cluster_age, asked_at })))
+        Ok((answer, Responder { id, cluster_age, asked_at }))
     }
 }
 

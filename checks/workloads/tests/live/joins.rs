@@ -361,6 +361,25 @@ async fn address_that_is_recycled_during_a_join_merges_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn seed_that_was_leaving_during_a_join_is_not_trusted() {
+    let site = Site::default();
+    let mut staging = site.start_all("abc", "a").await;
+    let mut production = site.start_all("x", "x").await;
+    let leaving = staging.pop().unwrap();
+    let join = async {
+        until(|| staging.iter().all(|member| size(member) == 2)).await;
+        start(site.config('d', "ac")).await
+    };
+    let (left, joined) = tokio::join!(leaving.0.shutdown(Shutdown::graceful(WARM_UP)), join);
+    left.unwrap();
+    staging.push(joined);
+
+    production.push(start(site.config('c', "x")).await);
+    sleep(WARM_UP).await;
+    assert_eq!(Vec::from_iter(staging.iter().chain(&production).map(size)), [3, 3, 3, 2, 2]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn recycled_address_merges_no_clusters() {
     capture_log();
     // The seeds of the second cluster include the address, as a DNS name would, or do not.

@@ -112,6 +112,13 @@ impl Membership {
         self.witnessed.is_none().then(|| self.joining.origin(receiver, &self.cx))?
     }
 
+    /// Reports the member at a seed that has answered that it shuts down. No table may list it any more, and another
+    /// cluster may get its address.
+    #[doc(hidden)]
+    pub fn note_leaving_seed(&mut self, seed: &Address, member: MemberId) {
+        self.joining.record_contact(seed, member);
+    }
+
     /// Whether a seed of this node is not known to be the node itself.
     #[doc(hidden)]
     #[must_use]

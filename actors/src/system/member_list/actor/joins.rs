@@ -10,7 +10,7 @@ use ractor::ActorRef;
 use tokio::time::{Instant, timeout};
 
 use super::MemberListState;
-use crate::node::{Founder, MemberListMessage, Node, PeerRequest, refuse_unknown};
+use crate::node::{MemberListMessage, Node, PeerRequest, Responder, refuse_unknown};
 use crate::runtime::tasks::spawn_boxed;
 use crate::system::member_list::join_request::{Request, Response};
 
@@ -39,12 +39,15 @@ impl MemberListState {
         myself: &ActorRef<MemberListMessage>,
         address: Address,
         answer: Result<JoinAnswer, ContactFailure>,
-        founder: Option<Founder>,
+        responder: Option<Responder>,
     ) {
         self.pending_joins.remove(&address);
-        match (&answer, founder) {
-            (Ok(JoinAnswer::Accepted { .. }), Some(Founder { id, cluster_age, asked_at })) => {
+        match (&answer, responder) {
+            (Ok(JoinAnswer::Accepted { .. }), Some(Responder { id, cluster_age: Some(cluster_age), asked_at })) => {
                 self.membership.note_founder(id, cluster_age, asked_at);
+            }
+            (Ok(JoinAnswer::ShuttingDown), Some(responder)) => {
+                self.membership.note_leaving_seed(&address, responder.id)
             }
             (Err(ContactFailure::Refused(reason)), _) => self.warn_of_other_cluster(&address, reason),
             _ => {}
@@ -107,9 +110,9 @@ impl MemberListState {
             if joins && answer.is_err() && sent_at.elapsed() > late / 2 && is_listening(&node, &address).await {
                 drop(myself.cast(MemberListMessage::Busy));
             }
-            let founder = answer.as_ref().ok().and_then(|(_, founder)| *founder);
+            let responder = answer.as_ref().ok().map(|(_, responder)| *responder);
             let answer = answer.map(|(answer, _)| answer);
-            drop(myself.cast(MemberListMessage::JoinAnswered { address, answer, founder }));
+            drop(myself.cast(MemberListMessage::JoinAnswered { address, answer, responder }));
         });
     }
 }
