@@ -139,9 +139,11 @@ fn cause_on(history: &History, holder: ProcessId, period: &Range<Moment>) -> Opt
     }
 }
 
-/// When the holder of a state in transit has last relied on another host. An outage can delay the move after a drain.
+/// When the holder of a state in transit has last relied on another host. A long turn or an outage can delay
+/// the move after it has begun to leave.
 fn departure_of(history: &History, holder: ProcessId, transit: &Range<Moment>) -> Moment {
-    let began = history.drain_of(holder, transit.end).map_or(transit.start, |drain| drain.min(transit.start));
+    let shutdown = history.shutdown_of(holder).map(|shutdown| shutdown.start);
+    let began = history.drain_of(holder, transit.end).into_iter().chain(shutdown).fold(transit.start, Moment::min);
     history.moment_at(began.time.saturating_sub(ANNOUNCEMENT))
 }
 
