@@ -79,7 +79,9 @@ async fn use_account(context: &ClusterContext) -> Result<usize, CallError> {
     account.tag(&["new".into()]).await?;
     account.rename("bob").once("key").await?;
     account.turn_in_read().await?;
-    Ok(account.owner().await?.len())
+    // rustc reports a method call on the awaited result of any erroneous type, so this one needs an annotation.
+    let owner: String = account.owner().await?;
+    Ok(owner.len())
 }
 
 #[gristmill::grain]
