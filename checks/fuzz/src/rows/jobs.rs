@@ -84,7 +84,7 @@ fn run_turn(rows: &mut BTreeMap<Bytes, Bytes>, body: impl FnOnce(&mut JobTurn<'_
     assert!(transaction.rows().len() <= 3 + MAX_STEPS as usize);
     for (key, change) in transaction.rows() {
         match change {
-            RowChange::Set(value) => rows.insert(key.clone(), value.clone()),
+            RowChange::Add(value) | RowChange::Set(value) => rows.insert(key.clone(), value.clone()),
             _ => rows.remove(key),
         };
     }
