@@ -341,6 +341,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         if due.calls.is_empty() {
             calls.inbox.wake(&self.grain, due, self.member, activated, environment, &mut self.pipeline);
         } else {
+            calls.inbox.prepare_for(&due.calls, environment.now);
             calls.schedule.wake(&self.grain, due.calls);
             // The calls for which a scheduled call waits may have been abandoned, or their scan may have failed.
             calls.inbox.has_more |= calls.awaited_time().is_some();

@@ -22,9 +22,10 @@ use super::reader::Reader;
 use crate::transaction::batch::pipeline::Pipeline;
 use crate::transaction::changes::{Entry, Row};
 use crate::transaction::interface::Environment;
+use crate::transaction::job::{queue_call_id, wake_up_id};
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::stored::commit::{RowChange, Rows};
-use crate::transaction::stored::format::Due;
+use crate::transaction::stored::format::{Due, DueCall};
 use crate::transaction::stored::keys::{self, Table};
 use crate::work::poison;
 
@@ -87,6 +88,16 @@ impl Inbox {
     pub(crate) fn catch_up(&mut self, time: u64) {
         self.wanted_until = self.wanted_until.max(time);
         self.has_more |= self.scan_time < time;
+    }
+
+    /// Catches up for the scheduled calls of a wake while they are being read, so that they wait for no further round
+    /// trip. The wake-up of jobs does not wait for the inbox.
+    pub(crate) fn prepare_for(&mut self, scheduled: &[DueCall], now: u64) {
+        let of_jobs = [wake_up_id(), queue_call_id()];
+        let waiting = scheduled.iter().filter(|call| call.time <= now && !of_jobs.iter().any(|id| call.id == id[..]));
+        if let Some(time) = waiting.map(|call| call.time).max() {
+            self.catch_up(time);
+        }
     }
 
     /// The next scan, with its limit.

@@ -244,6 +244,17 @@ fn carried_call_that_may_have_run_is_read_instead() {
 }
 
 #[test]
+fn scheduled_call_and_inbox_are_read_in_one_round_trip() {
+    let cases = [([7; 16], NOW, true), ([7; 16], NOW + 1, false), (job::wake_up_id(), NOW, false)];
+    for (id, time, needs_inbox) in cases {
+        let calls = vec![DueCall { time, id: Bytes::copy_from_slice(&id) }];
+        let effects = Activation::loaded().step(Input::Wake(Due { calls, ..Due::default() }));
+        let scans = |table| effects.iter().any(|effect| matches!(effect, Effect::Scan(scan, ..) if *scan == table));
+        assert_eq!([scans(Scan::Schedule), scans(Scan::Inbox)], [true, needs_inbox], "{id:?} at {time}");
+    }
+}
+
+#[test]
 fn inbox_scan_skips_handled_calls_behind_the_horizon() {
     let mut alice = Activation::loaded();
     let whole = Table::Inbox.of_grain(&grain("alice"));
