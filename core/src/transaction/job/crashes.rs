@@ -6,16 +6,20 @@
 //! them has been claimed again. Each further crash thus counts for the same job, which is soon rejected. If other jobs
 //! of that queue then keep crashing too, the queue is paused.
 //!
+//! A member that restarts after such a crash gets its grains back, often while the next attempt runs on another. The
+//! queue then briefly waits for that attempt, or its batch would crash both members.
+//!
 //! The long steps of a healthy queue are in every crash, so a head start can delay that queue as well. It ends soon
 //! after its backoff, and only a queue that has had poison is ever paused.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
 
 use super::backlog::QueueId;
 use super::head_start::CrashingJob;
-use super::message::{JobId, Refusals};
+use super::message::{JobId, Refusals, Runner};
 use super::schema::Binding;
 use super::table::{Jobs, Progress, StartedJob};
 use super::turn::JobTurn;
@@ -93,6 +97,13 @@ impl Jobs {
         let Progress { deaths, has_crashed, retry_at, .. } = job.progress;
         let head_start = self.crashing.head_start(job.queue, now).filter(|it| !has_crashed || deaths < it.deaths);
         (!self.is_paused_for_crashes(job.queue)).then_some(head_start.map_or(retry_at, |it| it.until.max(retry_at)))
+    }
+
+    /// The queues with a job that keeps crashing, and is still claimed by an earlier activation.
+    pub(super) fn crashing_elsewhere(&self, me: Runner) -> BTreeSet<QueueId> {
+        let is_elsewhere =
+            |job: &JobId| self.jobs.get(job).and_then(|it| it.progress.runner).is_some_and(|it| it != me);
+        self.crashing.iter().filter(|entry| is_elsewhere(&entry.job)).map(|entry| entry.queue).collect()
     }
 
     /// Whether a new job of a queue is left unclaimed, so that it does not start at once.

@@ -10,7 +10,7 @@ use super::message::JobId;
 use crate::wall_time;
 
 /// How long after its backoff a job keeps its head start. It may have to wait for the isolation of other queues' jobs.
-const HEAD_START: Duration = Duration::from_secs(20);
+pub(super) const HEAD_START: Duration = Duration::from_secs(20);
 
 /// The jobs of all queues that keep crashing.
 #[derive(Debug, Clone, Default)]
@@ -40,6 +40,10 @@ impl CrashingJobs {
         let Some(entry) = after else { return was_listed };
         self.0.insert_mut(entry);
         true
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &CrashingJob> {
+        self.0.iter()
     }
 
     pub(super) fn head_start(&self, queue: QueueId, now: u64) -> Option<HeadStart> {

@@ -7,6 +7,7 @@ use core::time::Duration;
 
 use gristmill_messages::MemberId;
 
+use super::head_start::HEAD_START;
 use super::message::{JobId, Runner};
 use super::table::Jobs;
 use super::turn::JobTurn;
@@ -91,6 +92,8 @@ impl Runners {
         now: u64,
         is_alive: &dyn Fn(MemberId) -> bool,
     ) -> Plan {
+        let has_just_moved = wall_time::distance(self.activated, now) < HEAD_START;
+        let waiting_queues = if has_just_moved { jobs.crashing_elsewhere(self.me) } else { BTreeSet::new() };
         let mut plan = Plan::default();
         for id in ids {
             let job = match (jobs.jobs.get(id), running.contains(id)) {
@@ -109,6 +112,7 @@ impl Runners {
                 (None, None) => continue,
                 (None, Some(time)) if time > now => time,
                 (Some(_), _) if job.progress.retry_at > now => job.progress.retry_at,
+                _ if waiting_queues.contains(&job.queue) => wall_time::after(now, HEARTBEAT_INTERVAL),
                 _ => {
                     plan.start.push(id.clone());
                     continue;

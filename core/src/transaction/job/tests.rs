@@ -490,6 +490,26 @@ fn job_that_keeps_crashing_becomes_a_dead_letter() {
 }
 
 #[test]
+fn queue_waits_for_a_crashing_job_on_its_previous_member() {
+    let second = Bytes::from_static(b"another id of 16");
+    for (crashes, waits) in [(2, false), (3, true)] {
+        let mut grain = Grain::with(call());
+        for member in 0..crashes {
+            grain.me = Runner::new(MemberId::new(10 + member), 1);
+            grain.wake_up(None, false);
+            assert_eq!(grain.request(grain.me, 0, Request::Claim(())), New);
+        }
+        let mut grain = grain.moved();
+        grain.turn(|jobs, turn| jobs.start(StoredCall { id: second.clone(), ..call() }, turn).unwrap());
+
+        let runners = Runners::new(NEXT, NOW);
+        assert_eq!(grain.plan(&runners, true).start.is_empty(), waits, "{crashes} crashes");
+        grain.now += 20_000;
+        assert_eq!(grain.plan(&runners, true).start, core::slice::from_ref(&second));
+    }
+}
+
+#[test]
 fn number_of_jobs_is_bounded() {
     Grain::default().turn(|jobs, turn| {
         let mut start = |id| jobs.start(StoredCall::new(&alice(), "pay", Bytes::new(), id as u128), turn);
