@@ -126,8 +126,10 @@ impl Partition {
             }
         } else if !is_up && !self.is_dead(member) {
             let counted = self.members.remove(&member).is_some();
-            let was_unreachable = self.unanswered.remove(&member).is_some_and(|polls| polls >= MAX_MISSED_POLLS);
-            if counted && (was_unreachable || self.has_lost_others(cx)) {
+            let missed_polls = self.unanswered.remove(&member).unwrap_or(0);
+            let is_leaving = cx.table.get(member).is_some_and(|record| record.status() == MemberStatus::Leaving);
+            let has_answered = is_leaving && missed_polls <= 1;
+            if counted && (missed_polls >= MAX_MISSED_POLLS || self.has_lost_others(has_answered, cx)) {
                 self.members.insert(member, Voter::Dead(cx.now));
             }
         }
@@ -237,14 +239,17 @@ impl Partition {
     /// Whether this node has lacked a majority for a probe timeout, and not only because of the member that was just
     /// removed. That one alone can cost the majority while a new member has not settled, and detecting its exit takes a
     /// probe timeout if the dying process has reset a connection instead of refusing it.
-    fn has_lost_others(&self, cx: &Context) -> bool {
+    ///
+    /// The majority is only checked once per probe timeout, so it may have returned since. If this node is the only
+    /// one left, that takes an answer of the removed member.
+    fn has_lost_others(&self, has_removed_answered: bool, cx: &Context) -> bool {
         let has_answered = |member: &MemberId| {
             let is_up = cx.table.get(*member).is_some_and(|record| record.status() == MemberStatus::Up);
             // The latest poll may be in flight.
             *member == cx.me() || is_up && self.unanswered.get(member).is_none_or(|polls| *polls <= 1)
         };
         self.minority.as_ref().is_some_and(|fence| cx.now.since(fence.since) >= cx.config.probe_timeout)
-            && !(self.members.len() > 1 && self.members.keys().all(has_answered))
+            && !((self.members.len() > 1 || has_removed_answered) && self.members.keys().all(has_answered))
     }
 
     /// The members that count toward the majority. Includes this node only if it has settled.

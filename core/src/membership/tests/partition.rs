@@ -137,6 +137,23 @@ fn deaths_do_not_turn_a_minority_into_a_majority() {
 }
 
 #[test]
+fn older_of_two_may_leave_right_after_a_stall() {
+    let older = MemberId::new(0);
+    let mut node = Node::with(Config::lan()).among([up(older)]);
+    let mut now = 50;
+    while !node.membership.partition.is_minority() {
+        node.run_with(now, now + 50, &[]);
+        now += 50;
+    }
+    node.run_with(now, now + 600, &[]);
+
+    node.receive(now + 610, older, vec![record(older, 2, Stage::Up)], Body::PingAck { sequence: ProbeSequence::POLL });
+    node.gossip(now + 620, older, vec![record(older, 2, Stage::Leaving)]);
+    node.run_with(now + 650, now + 10_000, &[older]);
+    assert_eq!(fence(&node), None);
+}
+
+#[test]
 fn kill_of_the_oldest_just_after_a_join_is_survived() {
     let oldest = MemberId::new(0);
     let timeout = u64::try_from(Config::lan().probe_timeout.as_millis()).unwrap();
