@@ -199,6 +199,9 @@ pub(crate) trait Activator: Send + Sync {
     /// Activates no grain until the awaited members have confirmed the merged topology.
     fn restart_handover(&self, node: &Arc<Node>, start: MergeStart);
 
+    /// Whether it still waits for those confirmations.
+    fn is_merging(&self) -> bool;
+
     /// Stops all grains and prevents new activations.
     fn halt(&self, node: &Arc<Node>, cause: Cause);
 

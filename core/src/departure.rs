@@ -101,6 +101,9 @@ pub enum Stage {
     AwaitingSubscribers,
     /// A last host deactivates its grains while they can still call each other, and may wait for a successor.
     WindingDown,
+    /// Without a storage backend, it waits for a merge that has begun, or may follow its stall. It compares its states
+    /// with those of the other cluster only while it owns them.
+    AwaitingMerge,
     /// It announces that it leaves, which gives its grains new owners, and ends its subscriptions.
     Leaving,
     /// It waits until all grains have ended, and their parcels are fetched.
@@ -385,7 +388,8 @@ impl Departure {
             Stage::FinishingSteps if has_timed_out => Stage::AbortingSteps,
             Stage::FinishingSteps | Stage::AbortingSteps => Stage::AwaitingSubscribers,
             Stage::AwaitingSubscribers => Stage::WindingDown,
-            Stage::WindingDown => Stage::Leaving,
+            Stage::WindingDown => Stage::AwaitingMerge,
+            Stage::AwaitingMerge => Stage::Leaving,
             Stage::Leaving => Stage::Draining,
             Stage::Draining => Stage::Forwarding,
             Stage::Forwarding => Stage::StoppingReminders,
@@ -435,6 +439,7 @@ impl Departure {
             | Stage::FinishingSteps
             | Stage::AwaitingSubscribers
             | Stage::WindingDown
+            | Stage::AwaitingMerge
             | Stage::Draining
             | Stage::StoppingReminders
             | Stage::HandingOverJobs
@@ -466,7 +471,7 @@ impl Departure {
             Stage::AbortingSteps => deadlines.last_steps,
             Stage::AwaitingSubscribers => deadlines.for_subscribers(now),
             Stage::WindingDown => deadlines.for_wind_down(now),
-            Stage::Leaving => deadlines.for_unsubscribing(now),
+            Stage::AwaitingMerge | Stage::Leaving => deadlines.for_leaving(now),
             // The directory completes this stage when it drops the parcels, unless it is stuck.
             Stage::Draining => self.parcel_deadline().max(now) + STOP_TIMEOUT,
             Stage::Forwarding | Stage::MovingTopics => now + deadlines.forwarding,

@@ -14,7 +14,7 @@
 //! | running steps of jobs, on the last host of their kind | all but a reserve of a quarter, which is at most 5 s |
 //! | subscribers that catch up, on the last host of topics | up to a quarter of what remains |
 //! | the rounds of a last host, and its wait for a successor | all but at most twice the last flush's share |
-//! | ending the subscriptions | up to a quarter of what remains, and at most 5 s |
+//! | a pending merge, and then ending the subscriptions | each up to a quarter of what remains, and at most 5 s |
 //! | local grains | at least the last quarter of what remains |
 //! | the last flush | the last eighth, and at most 2 s |
 //!
@@ -124,7 +124,7 @@ impl Deadlines {
         now + (remaining - self.end.since(self.cut_off).min(remaining / 4))
     }
 
-    pub(crate) fn for_unsubscribing(self, now: Timestamp) -> Timestamp {
+    pub(crate) fn for_leaving(self, now: Timestamp) -> Timestamp {
         now + (self.cut_off.since(now) / 4).min(STOP_TIMEOUT)
     }
 }

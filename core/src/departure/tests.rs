@@ -168,7 +168,7 @@ fn shutdown_reserves_its_last_eighth_for_flushes() {
 #[test]
 fn slow_last_host_leaves_time_for_each_stage() {
     let mut member = Member::in_stage(SHUTDOWN, Stage::Surveying);
-    assert_eq!([(); 6].map(|()| member.wait().0), [500, 5_500, 6_000, 6_500, 6_875, 6_906]);
+    assert_eq!([(); 7].map(|()| member.wait().0), [500, 5_500, 6_000, 6_500, 6_875, 6_906, 6_929]);
     assert_eq!(member.machine.stage, Stage::Draining);
 }
 

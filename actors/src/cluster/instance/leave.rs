@@ -8,7 +8,7 @@ use gristmill_core::departure::{Input, Stage};
 use gristmill_core::grace::STOP_TIMEOUT;
 use gristmill_messages::logging;
 use tokio::sync::oneshot;
-use tokio::time::{timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::wind_down::{LastHost, orphaned_kinds, survey_peers};
 use super::{Instance, wait_until};
@@ -99,6 +99,7 @@ impl Instance {
             Stage::AbortingSteps => await_last_steps(node, orphaned).await,
             Stage::AwaitingSubscribers => wait_until(|| !topics.has_messages() || !is_last_host_of_topics()).await,
             Stage::WindingDown => LastHost { node, parts, kinds: &self.config.kinds }.wind_down(orphaned).await,
+            Stage::AwaitingMerge => wait_until(|| !may_merge(node, parts)).await,
             Stage::Leaving => {
                 parts.member_list.send(MemberListMessage::Leave);
                 parts.delivery.ask(DeliveryMessage::Close).await;
@@ -192,6 +193,11 @@ async fn await_halted_grains(node: &Node) {
 async fn await_last_steps(node: &Node, orphaned: &[KindName]) {
     let is_orphaned = |kind: &String| orphaned.iter().any(|it| it.as_str() == kind) || is_only_host(node, kind);
     wait_until(|| !node.job_supervisors.any(is_orphaned)).await;
+}
+
+/// After a stall, a member has no lease until another cluster has had time to contact it.
+fn may_merge(node: &Node, parts: &Parts) -> bool {
+    node.config.storage.is_none() && (node.lease.may_be_evicted(Instant::now()) || parts.directory.is_merging())
 }
 
 fn is_only_host(node: &Node, kind: &str) -> bool {

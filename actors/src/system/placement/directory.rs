@@ -426,6 +426,10 @@ impl Activator for Directory {
         self.step(node, InternalInput::RestartHandover(start));
     }
 
+    fn is_merging(&self) -> bool {
+        self.lock().as_ref().is_some_and(|inner| inner.activations.is_merging())
+    }
+
     fn halt(&self, node: &Arc<Node>, cause: Cause) {
         // As in `discard`.
         let _runtime = enter_unless_current(&node.runtime);

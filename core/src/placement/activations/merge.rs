@@ -98,6 +98,14 @@ impl Activations {
         ConfirmationDetails { formed_at: self.handover.clock.formed_at(), merge: self.merges.standing.map(report) }
     }
 
+    /// Whether this node has yet to decide a merge. It must not leave before, because the other members may have
+    /// finished theirs, and would then accept its outdated states.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_merging(&self) -> bool {
+        self.merges.pending.is_some()
+    }
+
     /// An activation that has lost a merge outdates no other state.
     pub(super) fn note_own_end(&mut self, slot: &Slot) {
         if slot.has_started() && !is_discarded(slot) && !self.local.contains(&slot.identity.kind) {

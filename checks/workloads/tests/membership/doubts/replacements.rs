@@ -76,6 +76,22 @@ fn room_that_the_new_cluster_has_served_does_not_go_back() {
 }
 
 #[test]
+fn room_does_not_go_back_on_a_member_that_leaves_at_once() {
+    for seed in seeds_or(6) {
+        run_once(World::builder().without_database(), seed, async |world| {
+            let restarted = seed as usize % 3;
+            replace_majority(world, restarted, async || visit_on(world, 0, ALL).await).await;
+            assert_eq!(visit_on(world, restarted, ALL).await, [1; GRAINS]);
+
+            let drain = async |context: ClusterContext| context.operator("test").drain(context.id()).await.is_ok();
+            let drained = world.spawn_on((restarted + 1) % 3, drain);
+            let (drained, visits) = tokio::join!(drained, visit_on(world, (restarted + 2) % 3, ALL));
+            assert_eq!((drained, visits), (Ok(true), vec![2; GRAINS]), "seed {seed}");
+        });
+    }
+}
+
+#[test]
 fn room_that_only_the_stalled_members_have_served_is_kept() {
     for seed in seeds_or(3) {
         run_once(World::builder().without_database(), seed, async |world| {
