@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use gristmill_core::Address;
+use gristmill_core::Member;
 use gristmill_core::departure::{Activity, Cause, Stage};
 use gristmill_messages::logging;
 use ractor::ActorRef;
@@ -91,7 +91,7 @@ impl Rejoin {
         instance.leave().await;
         drop(instance.stop().await);
         drop(instance);
-        let Some(next) = self.join(old, &config, &addresses(old)).await else { return Departed::Exited(Ok(())) };
+        let Some(next) = self.join(old, &config, &members(old)).await else { return Departed::Exited(Ok(())) };
         old.succeeded_by(&next.node);
         Departed::Rejoined(next)
     }
@@ -100,7 +100,7 @@ impl Rejoin {
     /// calls in flight complete on them.
     async fn after_command(self, mut instance: Box<Instance>, grace: Duration) -> Departed {
         let old = &self.member;
-        let before = addresses(old);
+        let before = members(old);
         let grains = old.activations.len();
         let outcome = leave_and_free_port(&mut instance).await;
         if old.hosts() {
@@ -108,7 +108,7 @@ impl Rejoin {
         }
 
         // If no other member remains, its own address is among the seeds, so that it can form a new cluster.
-        let remaining = addresses(old);
+        let remaining = members(old);
         let known = if remaining.is_empty() { before } else { remaining };
         let Some(mut next) = self.join(old, &instance.config, &known).await else {
             return self.exit_instead(instance, outcome.result()).await;
@@ -142,7 +142,7 @@ impl Rejoin {
     ///
     /// After an eviction, it forms a cluster only with other members of the losing side: the surviving side may just be
     /// unreachable.
-    async fn join(&self, old: &Node, config: &ClusterConfig, known: &[Address]) -> Option<Box<Instance>> {
+    async fn join(&self, old: &Node, config: &ClusterConfig, known: &[Member]) -> Option<Box<Instance>> {
         let membership = &config.settings.timing.membership;
         let (cut_off, mut backoff) = match old.departure.fenced() {
             // Waits until the other members of the losing side have fenced themselves.
@@ -211,6 +211,6 @@ fn report_failed_attempt(old: &Node, error: &StartError) {
     }
 }
 
-fn addresses(node: &Node) -> Vec<Address> {
-    node.view.load().topology().members().iter().map(|member| member.address.clone()).collect()
+fn members(node: &Node) -> Vec<Member> {
+    node.view.load().topology().members().to_vec()
 }

@@ -171,13 +171,13 @@ impl Instance {
         })
     }
 
-    /// Starts the actors and joins through the addresses that the provider reports, and through the `known` ones. After
-    /// an eviction, `cut_off` has the previous id and [the members from before the
+    /// Starts the actors and joins through the addresses that the provider reports, and through the `known` members.
+    /// After an eviction, `cut_off` has the previous id and [the members from before the
     /// partition](gristmill_core::membership::Fence::members).
     pub(super) async fn join(
         &mut self,
         root: &ActorRef<ClusterMessage>,
-        known: &[Address],
+        known: &[Member],
         cut_off: Option<(MemberId, Vec<MemberId>)>,
     ) -> Result<(), StartError> {
         let node = Arc::clone(&self.node);
@@ -193,7 +193,8 @@ impl Instance {
         let discovered = addresses.await.map_err(|_| failed("provider", "it stopped unexpectedly"))?;
 
         let seeds = choose_seeds(&node, discovered, known).await?;
-        let join = async { parts.member_list.ask(|joined| MemberListMessage::Start { seeds, cut_off, joined }).await };
+        let start = |joined| MemberListMessage::Start { seeds, known: known.to_vec(), cut_off, joined };
+        let join = async { parts.member_list.ask(start).await };
         let joined = Box::pin(join_with_proxy_offers(&node, join)).await?;
         let joined = match joined.ok_or_else(|| failed("member list", "it stopped unexpectedly"))? {
             Ok(joined) => joined,
@@ -392,7 +393,7 @@ impl Drop for Instance {
 async fn choose_seeds(
     node: &Arc<Node>,
     mut discovered: Vec<Address>,
-    known: &[Address],
+    known: &[Member],
 ) -> Result<Vec<Address>, JoinError> {
     if node.config.witness
         && node.role == Role::Member
@@ -402,7 +403,7 @@ async fn choose_seeds(
         let owners = live_owners(node, &node.control_store(storage)).await;
         return owners.map_err(|reason| JoinError::WitnessUnavailable { reason });
     }
-    discovered.extend_from_slice(known);
+    discovered.extend(known.iter().map(|member| member.address.clone()));
     Ok(discovered)
 }
 

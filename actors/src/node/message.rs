@@ -36,6 +36,8 @@ pub(crate) enum MemberListMessage {
     /// Join through these seeds. The reply is sent when this node has joined or has failed to.
     Start {
         seeds: Vec<Address>,
+        /// The members that the previous instance has known.
+        known: Vec<Member>,
         /// After a partition: this node's previous id, and the members that were settled at that time.
         cut_off: Option<(MemberId, Vec<MemberId>)>,
         joined: oneshot::Sender<Result<Joined, NotJoined>>,

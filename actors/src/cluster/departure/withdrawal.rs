@@ -21,7 +21,7 @@ use gristmill_core::Address;
 use gristmill_core::departure::Fault;
 use gristmill_messages::logging;
 
-use super::{Departed, Rejoin, addresses, leave_and_free_port};
+use super::{Departed, Rejoin, leave_and_free_port, members};
 use crate::cluster::StartError;
 use crate::cluster::instance::{Instance, LeaveOutcome};
 use crate::node::{DeliveryMessage, GossipExport, GossipMessage, Node, Role, TopicStream};
@@ -74,7 +74,7 @@ impl Rejoin {
             }
         };
         self.unless_cancelled(restored).await;
-        let known = addresses(&instance.node);
+        let known = members(&instance.node);
         let Some(mut next) = self.join(&instance.node, &config, &known).await else {
             return self.exit_instead(instance, left).await;
         };
@@ -110,7 +110,8 @@ impl Rejoin {
 fn client_seeds(member: &Node) -> Vec<Address> {
     let broken = member.links.broken();
     let is_relayed = |seed: &Address| broken.values().any(|link| link.relay.is_some() && link.peer == seed.as_str());
-    addresses(member).into_iter().filter(|seed| *seed != member.me.address && !is_relayed(seed)).collect()
+    let addresses = members(member).into_iter().map(|other| other.address);
+    addresses.filter(|seed| *seed != member.me.address && !is_relayed(seed)).collect()
 }
 
 fn record_withdrawal(node: &Node, fault: Fault) {

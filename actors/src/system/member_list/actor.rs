@@ -104,7 +104,8 @@ impl Actor for MemberListActor {
         state: &mut MemberListState,
     ) -> Result<(), ActorProcessingErr> {
         match message {
-            MemberListMessage::Start { seeds, cut_off, joined } => {
+            MemberListMessage::Start { seeds, known, cut_off, joined } => {
+                state.membership.remember_members(&known);
                 state.joined = Some(joined);
                 let input = match cut_off {
                     None => Input::Start { seeds },

@@ -380,6 +380,43 @@ async fn seed_that_was_leaving_during_a_join_is_not_trusted() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn seed_that_has_ended_in_its_join_is_not_trusted() {
+    let site = Site::default();
+    let mut production = site.start_all("x", "x").await;
+    let seed = ClusterActor::start_member(site.config('c', "ac").build().unwrap());
+    let (cancelled, staging) = tokio::join!(timeout(SECOND / 2, seed), start(site.config('a', "ac")));
+    assert!(cancelled.is_err(), "no cluster has formed by then");
+    sleep(SECOND).await;
+
+    production.push(start(site.config('c', "x")).await);
+    sleep(WARM_UP).await;
+    assert_eq!([size(&staging), size(&production[0])], [1, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rejoin_after_a_drain_trusts_no_former_address() {
+    let site = Site::default();
+    let mut staging = site.start_all("abc", "a").await;
+    let mut production = site.start_all("x", "x").await;
+    sleep(WARM_UP).await;
+    let drained = staging[1].1.clone();
+    let before = drained.id();
+    let ended = staging.pop().unwrap();
+    let recycle = async {
+        // It has left by then, and has yet to rejoin.
+        until(|| size(&staging[0]) == 2).await;
+        ended.0.shutdown(Shutdown::immediate()).await.unwrap();
+        production.push(start(site.config('c', "x")).await);
+    };
+    let operator = drained.operator("test");
+    let (returned, ()) = tokio::join!(operator.drain(before), recycle);
+    returned.unwrap();
+
+    sleep(WARM_UP).await;
+    assert_eq!(Vec::from_iter(staging.iter().chain(&production).map(size)), [2; 4]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn recycled_address_merges_no_clusters() {
     capture_log();
     // The seeds of the second cluster include the address, as a DNS name would, or do not.

@@ -51,9 +51,11 @@ impl Joining {
 
     /// Whether a joining node has known a member at this address that may have ended since.
     pub(super) fn may_be_recycled(&self, address: &Address, cx: &Context) -> bool {
-        let records = || cx.table.others().iter().filter(|record| record.member().address == *address);
-        let may_have_ended =
-            records().next().is_some() && records().all(|it| it.is_gone() || it.status() == MemberStatus::Suspect);
+        let records = cx.table.others().iter().filter(|record| record.member().address == *address);
+        let contacted = self.contacts.get(address).copied().flatten().filter(|_| self.is_rejoining);
+        let mut known = records.map(|record| record.id()).chain(contacted).peekable();
+        let runs = |member| cx.table.get_live(member).is_some_and(|record| record.status() != MemberStatus::Suspect);
+        let may_have_ended = known.peek().is_some() && !known.any(runs);
         self.cut_off.is_some() || may_have_ended && !self.follows_roster
     }
 

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use gristmill_messages::MemberId;
 
 use super::Membership;
-use crate::member::{Address, MemberStatus};
+use crate::member::{Address, Member, MemberStatus};
 use crate::membership::context::broadcast_queue::{BroadcastQueue, UpdateKind};
 use crate::membership::context::{Phase, Task};
 use crate::membership::join::JoinProgress;
@@ -112,11 +112,21 @@ impl Membership {
         self.witnessed.is_none().then(|| self.joining.origin(receiver, &self.cx))?
     }
 
-    /// Reports the member at a seed that has answered that it shuts down. No table may list it any more, and another
-    /// cluster may get its address.
+    /// Tells an idle node which members the previous instance in its process has known. Another cluster may have one of
+    /// their addresses by the time that it rejoins.
     #[doc(hidden)]
-    pub fn note_leaving_seed(&mut self, seed: &Address, member: MemberId) {
-        self.joining.record_contact(seed, member);
+    pub fn remember_members(&mut self, members: &[Member]) {
+        debug_assert_eq!(self.cx.phase, Phase::Idle);
+        for member in members.iter().filter(|member| member.address != self.cx.table.me().member().address) {
+            self.joining.remember(member);
+        }
+    }
+
+    /// Reports the node of this cluster that has answered a join request. It may end before any table lists it, and
+    /// another cluster may then get its address.
+    #[doc(hidden)]
+    pub fn note_responder(&mut self, address: &Address, node: MemberId) {
+        self.joining.record_contact(address, node);
     }
 
     /// Whether a seed of this node is not known to be the node itself.

@@ -46,9 +46,9 @@ impl MemberListState {
             (Ok(JoinAnswer::Accepted { .. }), Some(Responder { id, cluster_age: Some(cluster_age), asked_at })) => {
                 self.membership.note_founder(id, cluster_age, asked_at);
             }
-            (Ok(JoinAnswer::ShuttingDown), Some(responder)) => {
-                self.membership.note_leaving_seed(&address, responder.id)
-            }
+            // It may belong to another cluster.
+            (Ok(JoinAnswer::Blocked { .. }), _) => {}
+            (Ok(_), Some(responder)) => self.membership.note_responder(&address, responder.id),
             (Err(ContactFailure::Refused(reason)), _) => self.warn_of_other_cluster(&address, reason),
             _ => {}
         }
