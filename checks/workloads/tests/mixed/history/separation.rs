@@ -118,8 +118,14 @@ impl History {
     pub(crate) fn may_suspect_another_cluster(&self, host: Host, period: &Range<Moment>) -> bool {
         let faults = || self.faults_during(period);
         let has_stalled = faults().any(|fault| fault.action == Action::Stall && hosts_of(&fault).contains(&host));
+        let new_hosts =
+            BTreeSet::from_iter(self.joins_in_an_outage(period.end).filter_map(|it| Some(it.process?.host)));
+        // The ownership record then names no member that this one knows.
+        let are_owners_replaced = self.setup.membership == Membership::Majority
+            && new_hosts.iter().filter(|it| **it != Host::Client).count() + 1 >= self.setup.members;
         has_stalled && faults().any(|fault| cuts_database(&fault))
-            || self.joins_in_an_outage(period.end).any(|join| join.process.is_some_and(|it| it.host == host))
+            || new_hosts.contains(&host)
+            || are_owners_replaced
             || faults().any(|fault| self.may_be_evicted(Host::Member(fault.member), period))
     }
 
@@ -133,10 +139,16 @@ impl History {
         })
     }
 
-    /// Whether no other member was running at this join.
+    /// Whether no other member was running within the reach of the node that joins.
     pub(crate) fn forms_a_cluster(&self, join: &Observed<Event>) -> bool {
-        let is_other = |process: &ProcessId| process.host != Host::Client && Some(*process) != join.process;
-        self.processes_during(&(join.at..join.at)).filter(is_other).all(|it| self.member_of(it, join.at).is_none())
+        let Some(own) = join.process else { return false };
+        let is_absent = |other: ProcessId| {
+            self.member_of(other, join.at).is_none()
+                || self.is_unknown_to(other, own, join.at)
+                || [own, other].iter().any(|it| self.is_partitioned(it.host, join.at))
+        };
+        let moment = join.at..join.at;
+        self.processes_during(&moment).filter(|it| it.host != Host::Client && *it != own).all(is_absent)
     }
 
     /// Faults of the database that overlap are one outage.
@@ -185,11 +197,14 @@ impl History {
             || !others.is_empty() && others.iter().all(|other| self.is_partitioned(*other, at))
     }
 
-    /// Whether a process has stalled for the whole life of a newer one, which therefore cannot know it at this moment.
+    /// Whether a process has stalled for the whole life of a newer one, or since well before its last rejoin. That one
+    /// therefore cannot know it at this moment.
     pub(crate) fn is_unknown_to(&self, stalled: ProcessId, newer: ProcessId, at: Moment) -> bool {
         let start = self.events_of(newer).next().unwrap().at;
-        let stall = self.stall_at(stalled.host, start).filter(|_| stalled != newer);
-        stall.is_some_and(|stall| at.time < stall.at.time + stall.duration + SETTLING_TIME)
+        let last_join = self.events_of(newer).rfind(|it| it.at <= at && started_member(it).is_some());
+        let before_join = last_join.map(|join| self.moment_at(join.at.time.saturating_sub(MIN_SILENCE)));
+        let stall = self.stall_at(stalled.host, before_join.map_or(start, |moment| moment.max(start)));
+        stalled != newer && stall.is_some_and(|stall| at.time < stall.at.time + stall.duration + SETTLING_TIME)
     }
 
     /// The stall of a host that is in progress at this moment.
