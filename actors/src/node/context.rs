@@ -194,13 +194,15 @@ impl ClusterContext {
         self.current_node().telemetry.metrics.snapshot()
     }
 
-    /// Whether a grain of this member has yet to store a flush or its `on_deactivate`, for the simulation.
+    /// Whether a grain of this member has yet to store a flush or its `on_deactivate`, or to start from its moved
+    /// state. This is for the simulation.
     #[doc(hidden)]
     #[must_use]
     pub fn __has_unsaved_state(&self) -> bool {
         let node = self.current_node();
         let has_begun_hook = || !node.activations.matching(|handle| handle.ending().has_begun_hook()).is_empty();
-        node.telemetry.metrics.unsaved_state_age.oldest().is_some() || has_begun_hook()
+        let metrics = &node.telemetry.metrics;
+        metrics.unsaved_state_age.oldest().is_some() || metrics.parked_states.get() > 0 || has_begun_hook()
     }
 
     /// Sends a request to a system actor. If a withdrawal has stopped it, that of the next instance is asked.

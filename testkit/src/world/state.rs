@@ -69,7 +69,7 @@ pub(super) struct State {
     pub(super) settled_entries: usize,
     pub(super) turns: Vec<RunningTurn>,
     pub(super) last_activity: Duration,
-    /// A member has yet to store write-behind changes, or those of an `on_deactivate`.
+    /// A member has yet to store write-behind changes, or those of an `on_deactivate`, or it holds a moving state.
     pub(super) has_unsaved_state: bool,
     /// For each grain whose last turns were those of timers, their number.
     timer_turns: HashMap<ClusterIdentity, u32>,
