@@ -110,6 +110,8 @@ pub(super) struct Partition {
 impl Partition {
     /// The number of unreachable members that are probed indirectly per round.
     const INDIRECT_PROBE_BATCH: usize = 8;
+    /// A member that answers may still have this many unanswered polls.
+    const POLLS_IN_FLIGHT: u8 = 1;
 
     /// Records whether a member is up. Members that this node learns of while joining are already settled, except
     /// suspects, which may be cut off and start as new.
@@ -128,7 +130,7 @@ impl Partition {
             let counted = self.members.remove(&member).is_some();
             let missed_polls = self.unanswered.remove(&member).unwrap_or(0);
             let is_leaving = cx.table.get(member).is_some_and(|record| record.status() == MemberStatus::Leaving);
-            let has_answered = is_leaving && missed_polls <= 1;
+            let has_answered = is_leaving && missed_polls <= Self::POLLS_IN_FLIGHT;
             if counted && (missed_polls >= MAX_MISSED_POLLS || self.has_lost_others(has_answered, cx)) {
                 self.members.insert(member, Voter::Dead(cx.now));
             }
@@ -245,8 +247,8 @@ impl Partition {
     fn has_lost_others(&self, has_removed_answered: bool, cx: &Context) -> bool {
         let has_answered = |member: &MemberId| {
             let is_up = cx.table.get(*member).is_some_and(|record| record.status() == MemberStatus::Up);
-            // The latest poll may be in flight.
-            *member == cx.me() || is_up && self.unanswered.get(member).is_none_or(|polls| *polls <= 1)
+            *member == cx.me()
+                || is_up && self.unanswered.get(member).is_none_or(|polls| *polls <= Self::POLLS_IN_FLIGHT)
         };
         self.minority.as_ref().is_some_and(|fence| cx.now.since(fence.since) >= cx.config.probe_timeout)
             && !((self.members.len() > 1 || has_removed_answered) && self.members.keys().all(has_answered))

@@ -120,9 +120,9 @@ impl World {
     /// It waits for retries, and for scheduled calls, waiting jobs and flushes that are due within ten seconds. The run
     /// fails if work keeps failing, or keeps running for five simulated minutes. A dead letter counts as done.
     ///
-    /// It also waits for the commit of an `on_deactivate` that has begun, and for grains that are moving. It waits only
-    /// briefly for messages in memory and for spawned tasks. A commit that such a task causes later makes the faults
-    /// resume.
+    /// It also waits for the commit of an `on_deactivate` that has begun, and about ten seconds for a grain that is
+    /// moving. It waits only briefly for messages in memory and for spawned tasks. A commit that such a task causes
+    /// later makes the faults resume.
     ///
     /// It skips backoffs by advancing the wall clocks, and deactivates a grain that may have missed a late commit.
     pub async fn settle(&self) {

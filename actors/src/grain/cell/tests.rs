@@ -130,6 +130,10 @@ impl Activator for Reports {
 
     fn restart_handover(&self, _: &Arc<Node>, _: gristmill_core::placement::activations::internal::MergeStart) {}
 
+    fn is_merging(&self) -> bool {
+        false
+    }
+
     fn halt(&self, _: &Arc<Node>, _: Cause) {}
 
     fn close(&self) {}

@@ -397,23 +397,38 @@ async fn seed_that_has_ended_in_its_join_is_not_trusted() {
 async fn rejoin_after_a_drain_trusts_no_former_address() {
     let site = Site::default();
     let mut staging = site.start_all("abc", "a").await;
-    let mut production = site.start_all("x", "x").await;
     sleep(WARM_UP).await;
-    let drained = staging[1].1.clone();
-    let before = drained.id();
     let ended = staging.pop().unwrap();
+    let drained = &staging[1].1;
     let recycle = async {
-        // It has left by then, and has yet to rejoin.
+        // The drained member has left by then, and has yet to rejoin.
         until(|| size(&staging[0]) == 2).await;
         ended.0.shutdown(Shutdown::immediate()).await.unwrap();
-        production.push(start(site.config('c', "x")).await);
+        start(site.config('c', "c")).await
     };
     let operator = drained.operator("test");
-    let (returned, ()) = tokio::join!(operator.drain(before), recycle);
+    let (returned, stranger) = tokio::join!(operator.drain(drained.id()), recycle);
     returned.unwrap();
 
     sleep(WARM_UP).await;
-    assert_eq!(Vec::from_iter(staging.iter().chain(&production).map(size)), [2; 4]);
+    assert_eq!([size(&staging[0]), size(&staging[1]), size(&stranger)], [2, 2, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn seed_that_is_replaced_during_a_join_is_not_trusted() {
+    let site = Site::default();
+    let mut production = site.start_all("x", "x").await;
+    let recycle = async {
+        let cancelled = timeout(SECOND / 2, try_start(site.config('c', "ac"))).await;
+        assert!(cancelled.is_err(), "no cluster has formed by then");
+        sleep(SECOND).await;
+        production.push(start(site.config('c', "x")).await);
+        start(site.config('a', "a")).await
+    };
+    let (joined, founder) = tokio::join!(start(site.config('d', "ac")), recycle);
+
+    sleep(WARM_UP).await;
+    assert_eq!([size(&joined), size(&founder), size(&production[0])], [2, 2, 2]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -35,7 +35,7 @@ impl Joining {
     pub(crate) fn origin(&self, receiver: &Address, cx: &Context) -> Option<Origin> {
         let recorded = || cx.table.others().iter().find(|it| it.member().address == *receiver).map(|it| it.id());
         let former_member = self.contacts.get(receiver).copied().flatten().or_else(recorded);
-        let is_seed = self.listed.contains(receiver);
+        let is_seed = self.listed.contains(receiver) && !self.lists_former_members;
         let is_trusted = match cx.phase {
             Phase::Joining => !self.may_be_recycled(receiver, cx),
             _ => is_seed && former_member.is_none(),
@@ -52,7 +52,7 @@ impl Joining {
     /// Whether a joining node has known a member at this address that may have ended since.
     pub(super) fn may_be_recycled(&self, address: &Address, cx: &Context) -> bool {
         let records = cx.table.others().iter().filter(|record| record.member().address == *address);
-        let contacted = self.contacts.get(address).copied().flatten().filter(|_| self.is_rejoining);
+        let contacted = self.contacts.get(address).copied().flatten();
         let mut known = records.map(|record| record.id()).chain(contacted).peekable();
         let runs = |member| cx.table.get_live(member).is_some_and(|record| record.status() != MemberStatus::Suspect);
         let may_have_ended = known.peek().is_some() && !known.any(runs);

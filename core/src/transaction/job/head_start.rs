@@ -10,7 +10,7 @@ use super::message::JobId;
 use crate::wall_time;
 
 /// How long after its backoff a job keeps its head start. It may have to wait for the isolation of other queues' jobs.
-pub(super) const HEAD_START: Duration = Duration::from_secs(20);
+const HEAD_START: Duration = Duration::from_secs(20);
 
 /// The jobs of all queues that keep crashing.
 #[derive(Debug, Clone, Default)]

@@ -7,7 +7,6 @@ use core::time::Duration;
 
 use gristmill_messages::MemberId;
 
-use super::head_start::HEAD_START;
 use super::message::{JobId, Runner};
 use super::table::Jobs;
 use super::turn::JobTurn;
@@ -19,6 +18,9 @@ pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A runner that has sent no heartbeat for this long loses its jobs.
 pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a queue waits for a job that [keeps crashing](super::crashes), and still runs for an earlier activation.
+const CRASHING_JOB_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What an activation knows about the runners of earlier activations.
 #[derive(Debug)]
@@ -92,8 +94,8 @@ impl Runners {
         now: u64,
         is_alive: &dyn Fn(MemberId) -> bool,
     ) -> Plan {
-        let has_just_moved = wall_time::distance(self.activated, now) < HEAD_START;
-        let waiting_queues = if has_just_moved { jobs.crashing_elsewhere(self.me) } else { BTreeSet::new() };
+        let is_new_activation = wall_time::distance(self.activated, now) < CRASHING_JOB_TIMEOUT;
+        let waiting_queues = if is_new_activation { jobs.crashing_elsewhere(self.me) } else { BTreeSet::new() };
         let mut plan = Plan::default();
         for id in ids {
             let job = match (jobs.jobs.get(id), running.contains(id)) {

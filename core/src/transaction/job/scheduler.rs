@@ -158,7 +158,11 @@ impl Scheduler {
         let id = QueueId::of(queue);
         self.queues.entry(id).or_insert_with(|| Queue::new(queue));
         self.add_to(job, id);
-        self.change(job, micros(now), |attempt| attempt.stage = if is_retry { Stage::Retry } else { attempt.stage });
+        self.change(job, micros(now), |attempt| {
+            if is_retry {
+                attempt.stage = Stage::Retry;
+            }
+        });
     }
 
     /// Forgets an attempt that has ended.

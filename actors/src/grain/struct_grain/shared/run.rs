@@ -87,10 +87,11 @@ pub(crate) struct RunState {
     pub(crate) retry_after: Option<u64>,
     /// The result of the function, if the job is a child.
     pub(crate) result: Option<Bytes>,
-    /// Its [last step](crate::grain::struct_grain::job::last_step) may commit the end of the job, is about to begin,
-    /// and has sent that end.
+    /// Its [last step](crate::grain::struct_grain::job::last_step) may commit the end of the job.
     pub(crate) may_end_in_step: bool,
+    /// That step is the next one to begin.
     pub(crate) is_at_last_step: bool,
+    /// That step has sent the end.
     pub(crate) has_ended: bool,
     /// The records for the answer of a child that has failed.
     pub(crate) records: Vec<Bytes>,
