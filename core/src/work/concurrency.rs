@@ -18,6 +18,10 @@ pub const MAX_JOBS: usize = 1_000;
 /// The number of jobs that a grain may have, including those.
 pub const MAX_TOTAL_JOBS: usize = 10_000;
 
+/// The same with a reserve for the jobs that would otherwise be stuck: the [deepest children](has_room_for_child), and
+/// one job of each queue.
+pub const MAX_JOBS_WITH_RESERVE: usize = 15_000;
+
 /// The [share](share_of_open_jobs) of a queue halves with each this many open jobs of its grain.
 const JOBS_PER_HALVING: usize = 600;
 
@@ -165,6 +169,16 @@ pub fn has_room_for_job(depth: u32, others: impl ExactSizeIterator<Item = u32>) 
     }
 }
 
+/// Like [`has_room_for_job`], for a child in its parent's grain. Children may fill that grain, but their own children
+/// still get room.
+pub fn has_room_for_child(depth: u32, others: impl ExactSizeIterator<Item = u32>) -> bool {
+    match others.len() {
+        ..MAX_TOTAL_JOBS => true,
+        MAX_JOBS_WITH_RESERVE.. => false,
+        _ => others.filter(|other| *other >= depth).nth(MAX_JOBS - 1).is_none(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use core::iter::{from_fn, repeat_n};
@@ -225,5 +239,12 @@ mod tests {
     fn full_grain_has_room_only_for_deeper_jobs() {
         assert_eq!([0, 1, 2].map(|depth| has_room_for_job(depth, repeat_n(1, MAX_JOBS))), [false, false, true]);
         assert!(!has_room_for_job(2, repeat_n(1, MAX_TOTAL_JOBS)));
+    }
+
+    #[test]
+    fn children_that_fill_a_grain_leave_room_for_theirs() {
+        let has_room = |open| [1, 2].map(|depth| has_room_for_child(depth, repeat_n(1, open)));
+        let rooms = [MAX_TOTAL_JOBS - 1, MAX_TOTAL_JOBS, MAX_JOBS_WITH_RESERVE].map(has_room);
+        assert_eq!(rooms, [[true, true], [false, true], [false, false]]);
     }
 }

@@ -90,6 +90,70 @@ impl Family {
     }
 }
 
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(crate) struct Billing {
+    sent: u32,
+}
+
+#[gristmill::grain]
+impl Billing {
+    #[call(job_limit)]
+    fn limit(&self, _queue: Option<String>) -> JobLimit {
+        JobLimit::new()
+    }
+
+    fn bill(&mut self, turn: &Turn<Self>, customers: u32) {
+        for _ in 0..customers {
+            turn.send(turn.me().customer().queue("run"));
+        }
+    }
+
+    fn remind(&mut self, turn: &Turn<Self>) {
+        turn.send(turn.me().mail().queue("reminders"));
+    }
+
+    fn progress(&self, view: &View<Self>) -> (u64, u32) {
+        (view.job_count().open, self.sent)
+    }
+
+    async fn customer(job: &Job<Self>) {
+        job.sleep("wait", HOUR).await;
+        join_all(["a", "b", "c"].map(|name| job.child(name, job.me().invoice().queue("run")))).await;
+    }
+
+    async fn invoice(job: &Job<Self>) {
+        job.sleep("render", HOUR).await;
+        _ = job.child("mail", job.me().mail().queue("run")).await;
+    }
+
+    async fn mail(job: &Job<Self>) {
+        job.update("count", |it, _| it.sent += 1).await;
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn children_that_fill_a_grain_stop_no_grandchild_or_queue() {
+    run_on(
+        |_, _| Kind::of::<Billing>(),
+        async |test| {
+            let billing = BillingClient::new(&test.context, "full");
+            let has = async |open, sent| billing.progress().await.is_ok_and(|it| it.0 >= open && it.1 >= sent);
+            for _ in 0..3 {
+                billing.bill(1_000).await.unwrap();
+            }
+            test.eventually(MINUTE, "the queue has its share", async || has(2_800, 0).await).await;
+            test.world.jump(HOUR + MINUTE);
+            test.eventually(MINUTE, "the grain is full", async || has(10_000, 0).await).await;
+
+            billing.remind().await.unwrap();
+            test.eventually(MINUTE, "another queue runs", async || has(10_000, 1).await).await;
+            test.world.jump(HOUR + MINUTE);
+            test.eventually(MINUTE, "grandchildren run", async || has(0, 1_000).await).await;
+        },
+    );
+}
+
 #[test]
 fn pause_does_not_deadlock_a_kind_with_nested_jobs() {
     run_on(

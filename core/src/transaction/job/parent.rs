@@ -26,7 +26,7 @@ use crate::transaction::stored::commit::RowChange;
 use crate::transaction::stored::format::{StoredCall, encoded};
 use crate::transaction::stored::keys;
 use crate::transaction::stored::schema::{ChildMessage, PendingChild};
-use crate::work::concurrency::MAX_TOTAL_JOBS;
+use crate::work::concurrency::has_room_for_child;
 
 impl Jobs {
     /// Starts the child of an [admitted](Self::admit) request, if it has one. Then [apply](Self::apply) the request.
@@ -55,7 +55,7 @@ impl Jobs {
 
     /// Opens a child without queueing it, because its ancestor may be what keeps the queue from opening another job.
     pub(super) fn open_child<S>(&mut self, call: StoredCall, turn: &mut JobTurn<'_, S>) -> Result<(), JobError> {
-        if self.jobs.size() >= MAX_TOTAL_JOBS {
+        if !has_room_for_child(call.job_depth, self.jobs.values().map(|job| job.call.job_depth)) {
             return Err(JobError::TooManyOpenJobs);
         }
         self.open(call, turn);

@@ -22,7 +22,7 @@ use crate::transaction::stored::commit::{RowChange, Rows};
 use crate::transaction::stored::format::StoredCall;
 use crate::transaction::stored::keys;
 use crate::transaction::stored::schema::{Cancellation, ChildOutcome};
-use crate::work::concurrency::MAX_TOTAL_JOBS;
+use crate::work::concurrency::MAX_JOBS_WITH_RESERVE;
 
 /// What one turn does with the queues.
 #[derive(Debug, Default)]
@@ -157,7 +157,8 @@ impl Jobs {
         // Rows that were deleted by hand would otherwise be read again without end.
         let mut gone = if jobs.len() <= max_removed { length.saturating_sub(jobs.len() as u64) } else { 0 };
 
-        let count = max_removed.min(discarded + max_opened.min(MAX_TOTAL_JOBS.saturating_sub(self.jobs.size())));
+        let room = MAX_JOBS_WITH_RESERVE.saturating_sub(self.jobs.size());
+        let count = max_removed.min(discarded + max_opened.min(room));
         let mut jobs = jobs.into_iter();
         for (position, job) in jobs.by_ref().take(count).enumerate() {
             start = job.number.saturating_add(1);

@@ -30,7 +30,7 @@ use crate::transaction::stored::format::{StoredCall, encoded};
 use crate::transaction::stored::keys;
 use crate::transaction::stored::schema::ChildOutcome;
 use crate::wall_time;
-use crate::work::concurrency::{MAX_CANCELLATIONS, MAX_CHILDREN, MAX_TOTAL_JOBS, has_room_for_job};
+use crate::work::concurrency::{MAX_CANCELLATIONS, MAX_CHILDREN, MAX_JOBS_WITH_RESERVE, has_room_for_job};
 use crate::work::retry::{backoff, before_fallback, has_expired};
 
 /// The backoff of a held job stops growing at this many failures, so that it resumes within a minute of a deploy.
@@ -111,7 +111,7 @@ impl Jobs {
     /// The rows that an activation loads after the version of its record, and a limit for their number.
     #[must_use]
     pub fn rows(grain: &ClusterIdentity) -> (Range<Bytes>, usize) {
-        let limit = 3 * MAX_TOTAL_JOBS + MAX_QUEUE_ROWS + MAX_CANCELLATIONS + MAX_CHILDREN;
+        let limit = 3 * MAX_JOBS_WITH_RESERVE + MAX_QUEUE_ROWS + MAX_CANCELLATIONS + MAX_CHILDREN;
         (keys::jobs(grain, &[b"C"])..keys::jobs(grain, &[b"S"]), limit)
     }
 

@@ -15,7 +15,7 @@ use crate::transaction::job::backlog::QueueId;
 use crate::transaction::job::message::Runner;
 use crate::transaction::job::round::{Opening, Removal, Round};
 use crate::transaction::job::table::Jobs;
-use crate::work::concurrency::share_of_open_jobs;
+use crate::work::concurrency::{MAX_JOBS_WITH_RESERVE, share_of_open_jobs};
 
 /// The number of jobs that a round opens, and that a queue keeps ready. Their calls fit into one commit.
 const MAX_OPENINGS: usize = 256;
@@ -182,9 +182,12 @@ impl Scheduler {
     /// Why a queue cannot open a job after `own` of its own, and `total` of all queues.
     pub(super) fn obstacle_of_queue(&self, queue: &Queue, own: usize, total: usize, now: Micros) -> Option<Obstacle> {
         let idle = (queue.meter.open + own).saturating_sub(queue.meter.permits);
+        let open = self.grain.open + total;
+        // The children of another queue may have filled the grain.
+        let may_use_reserve = queue.meter.open + own == 0 && open < MAX_JOBS_WITH_RESERVE;
         match obstacle(&queue.meter, own, now) {
             limit @ Some(Obstacle::Pause | Obstacle::MaxOpen) => limit,
-            _ if idle >= share_of_open_jobs(self.grain.open + total) => Some(Obstacle::Share),
+            _ if idle >= share_of_open_jobs(open) && !may_use_reserve => Some(Obstacle::Share),
             None if queue.ready + own >= self.lookahead(queue, now) => Some(Obstacle::Lookahead),
             time => time,
         }
