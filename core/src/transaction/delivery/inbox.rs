@@ -91,7 +91,7 @@ impl Inbox {
     }
 
     /// Catches up for the scheduled calls of a wake while they are being read, so that they wait for no further round
-    /// trip. The wake-up of jobs does not wait for the inbox.
+    /// trip. The wake-up of jobs needs no scan.
     pub(crate) fn prepare_for(&mut self, scheduled: &[DueCall], now: u64) {
         let of_jobs = [wake_up_id(), queue_call_id()];
         let waiting = scheduled.iter().filter(|call| call.time <= now && !of_jobs.iter().any(|id| call.id == id[..]));

@@ -415,7 +415,8 @@ impl Calls {
         self.inbox.reader.is_marked() || !self.schedule.reader.has_next() || self.awaited_time().is_some()
     }
 
-    /// The due time of the next scheduled call, while it waits for the inbox. A retry or a job does not wait.
+    /// The due time of the next scheduled call, while it waits for the inbox. A retry or a job waits only behind
+    /// such a call.
     pub(super) fn awaited_time(&self) -> Option<u64> {
         let call = self.schedule.reader.next().filter(|_| !self.schedule.reader.is_marked())?;
         let is_ordered = call.failures == 0 && call.runs_user_code();
