@@ -66,8 +66,12 @@ impl History {
         let last = self.activations.iter().rfind(|it| it.grain == activation.grain && it.began < began);
         // The state in transit may be given up before its grain starts. The late state then only has to be lost too.
         let is_lost = |it: &Activation| it.has_moved() && !self.passes_state_on(it);
-        let yields =
-            last.is_some_and(is_lost) && (is_lost(activation) || activation.reason.as_deref() == Some("discarded"));
+        // It may also remain, if a request has ended the other one.
+        let life = began..activation.ended.unwrap_or(began);
+        let is_explained = is_lost(activation)
+            || activation.reason.as_deref() == Some("discarded")
+            || self.is_deactivation_requested(activation.grain, &life);
+        let yields = last.is_some_and(is_lost) && is_explained;
         self.has_late_network(activation.process.host, &(began..began))
             && (yields || self.rivals_of(activation).next().is_some())
     }
@@ -144,11 +148,20 @@ impl History {
         let Some(own) = join.process else { return false };
         let is_absent = |other: ProcessId| {
             self.member_of(other, join.at).is_none()
+                || self.has_lost_majority(other, join.at)
                 || self.is_unknown_to(other, own, join.at)
                 || [own, other].iter().any(|it| self.is_partitioned(it.host, join.at))
         };
         let moment = join.at..join.at;
         self.processes_during(&moment).filter(|it| it.host != Host::Client && *it != own).all(is_absent)
+    }
+
+    /// Whether a process has stopped its grains since its last join, and the faults justify that.
+    fn has_lost_majority(&self, process: ProcessId, at: Moment) -> bool {
+        let earlier = self.events_of(process).rev().filter(|event| event.at < at);
+        let mut since_join = earlier.take_while(|event| started_member(event).is_none());
+        let fenced = since_join.find(|event| matches!(event.value, Event::Cluster(ClusterEvent::Fenced { .. })));
+        fenced.is_some_and(|event| self.may_be_evicted(process.host, &(event.at..event.at)))
     }
 
     /// Faults of the database that overlap are one outage.
