@@ -149,7 +149,8 @@ async fn find(
 /// A tenant can be paused before it has jobs, so a name that may be mistyped is no error.
 fn unused_queue(queue: Option<&str>, found: &ListedQueue) -> &'static str {
     if queue.is_some() && !found.is_paused && found.queued + found.open == 0 {
-        " No job is in a queue with exactly this name. If you expected some, compare it with the list of queues."
+        " No job is in a queue with exactly this name. Jobs that are scheduled for later are not counted. If you \
+         expected others, compare the name with the list of queues."
     } else {
         ""
     }
@@ -157,7 +158,7 @@ fn unused_queue(queue: Option<&str>, found: &ListedQueue) -> &'static str {
 
 fn no_jobs(grain: &ClusterIdentity, queue: Option<&str>) -> String {
     let place = queue.map(|queue| format!(" in a queue with exactly the name {queue:?}")).unwrap_or_default();
-    format!("{grain} has no job{place}. Nothing to do.")
+    format!("{grain} has no job{place}. Nothing to do. Jobs that are scheduled for later remain.")
 }
 
 fn no_pause(subject: &str, found: &ListedQueue) -> String {

@@ -26,7 +26,7 @@ use gristmill_core::grace::STOP_TIMEOUT;
 use gristmill_core::membership::JoinError;
 use gristmill_core::topology::Topology;
 use gristmill_core::{Address, Member};
-use gristmill_messages::MemberId;
+use gristmill_messages::{MemberId, logging};
 use gristmill_transport::{Local, LocalPeer};
 use ractor::{Actor, ActorCell, ActorRef, ActorStatus, SpawnErr};
 use tokio::sync::oneshot;
@@ -193,7 +193,7 @@ impl Instance {
         let discovered = addresses.await.map_err(|_| failed("provider", "it stopped unexpectedly"))?;
 
         let seeds = choose_seeds(&node, discovered, known).await?;
-        let start = |joined| MemberListMessage::Start { seeds, known: known.to_vec(), cut_off, joined };
+        let start = |joined| MemberListMessage::Start { seeds: seeds.clone(), known: known.to_vec(), cut_off, joined };
         let join = async { parts.member_list.ask(start).await };
         let joined = Box::pin(join_with_proxy_offers(&node, join)).await?;
         let joined = match joined.ok_or_else(|| failed("member list", "it stopped unexpectedly"))? {
@@ -201,6 +201,10 @@ impl Instance {
             Err(error) => return Err(join_failed(&node, error).await),
         };
 
+        if joined.has_other_seeds && node.view.load().topology().members().len() == 1 {
+            let seeds = Vec::from_iter(seeds.iter().map(Address::as_str));
+            logging::info!(?seeds, "no member has answered at these seeds; check the addresses if a cluster runs");
+        }
         if node.role == Role::Member {
             let compare = compare_settings(Arc::clone(&node), shared_settings(&self.config));
             self.tasks.spawn("settings comparison", compare, &monitor, TaskFailure);

@@ -288,7 +288,8 @@ impl Scope {
 
 impl Sent<'_> {
     /// Sets a fallback call, which is sent instead if this call ends with a refusal or a final failure, or for any
-    /// reason has not been handled within a day. Exactly one of the two calls takes effect.
+    /// reason has not been handled within a day. For a job, that day begins with its first failure. Exactly one of the
+    /// two calls takes effect.
     #[doc(alias("fallback", "compensation"))]
     pub fn or<C: OutgoingCall>(self, call: C) {
         self.set_fallback(call.__capture());
