@@ -261,9 +261,10 @@ impl History {
         may_lose && failures().map(silence).sum::<Duration>() >= MIN_SILENCE && 2 * absent.len() >= self.setup.members
     }
 
-    /// The members that complete a shutdown during a period. It may have begun long before.
+    /// The members that shut down during a period. They do not count towards a majority.
     fn exiting_hosts(&self, period: Range<Moment>) -> Vec<Host> {
-        let exits = |process: &ProcessId| self.shutdown_of(*process).is_some_and(|it| period.contains(&it.end));
+        let overlaps = |shutdown: Range<Moment>| shutdown.start < period.end && period.start <= shutdown.end;
+        let exits = |process: &ProcessId| self.shutdown_of(*process).is_some_and(overlaps);
         let hosts = self.processes_during(&period).filter(exits).map(|process| process.host);
         hosts.filter(|host| *host != Host::Client).collect()
     }
