@@ -9,11 +9,11 @@ use gristmill_core::placement::deactivation::{Cause, Start};
 use gristmill_messages::ActivationId;
 use gristmill_messages::cluster::{ActivationRequest, DeactivationRequest, TopologyConfirmationRequest};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use tokio::time::Instant;
+use tokio::time::{Instant, interval};
 
 use crate::call::reserved::BACKGROUND_LOOKUP;
 use crate::node::{Activator, Node, PeerRequest, PlacementMessage, refuse_unknown};
-use crate::runtime::tasks::spawn_blocking;
+use crate::runtime::tasks::{spawn_blocking, spawn_boxed};
 use crate::runtime::timer::Timer;
 use crate::system::admin::request as admin_request;
 use crate::system::admin::request::AdminRequest;
@@ -49,7 +49,7 @@ impl Actor for PlacementActor {
         myself: ActorRef<PlacementMessage>,
         (node, directory): (Arc<Node>, Arc<Directory>),
     ) -> Result<PlacementState, ActorProcessingErr> {
-        myself.send_interval(node.config.timing.sweep, || PlacementMessage::Sweep);
+        spawn_boxed(request_sweeps(myself, node.config.timing.sweep));
         Ok(PlacementState {
             node,
             directory,
@@ -198,6 +198,23 @@ fn receive(node: &Arc<Node>, directory: &Directory, request: PeerRequest) {
         admin_request::serve(node, request);
     } else {
         refuse_unknown(node, request);
+    }
+}
+
+/// Grains measure their idle time in sweeps. So a sweep that a stall has delayed also delays the next one, or a grain
+/// that was just called would count as idle.
+async fn request_sweeps(actor: ActorRef<PlacementMessage>, period: Duration) {
+    let mut ticks = interval(period);
+    // The first one is due at once.
+    ticks.tick().await;
+    loop {
+        let due = ticks.tick().await;
+        if due.elapsed() > period / 50 {
+            ticks.reset();
+        }
+        if actor.cast(PlacementMessage::Sweep).is_err() {
+            return;
+        }
     }
 }
 

@@ -1,10 +1,11 @@
-//! A member that stalls for longer than the others remember its death, and is asked to shut down as it resumes.
+//! What a member does as it resumes from a stall, also if that was longer than the others remember its death.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use gristmill::{GrainClient as _, Kind, Turn};
+use gristmill_testkit::World;
 use gristmill_testkit::internal::{Action, Fault, Internals, run_once};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -28,6 +29,11 @@ impl Room {
         self.changes += 1;
         sleep(SECOND / 10).await;
         turn.cluster().id().to_string()
+    }
+
+    fn touch(&mut self) -> u32 {
+        self.changes += 1;
+        self.changes
     }
 }
 
@@ -81,4 +87,25 @@ fn replaced_member_starts_no_turn_while_it_shuts_down() {
 #[test]
 fn member_that_has_stalled_with_all_others_still_drains() {
     assert_eq!(changes_after(110 * SECOND, &[2, 0, 1]), CHANGES as usize - 2);
+}
+
+#[test]
+fn stall_does_not_shorten_the_next_idle_timeout() {
+    const IDLE: Duration = Duration::from_secs(4);
+
+    // One of these stalls delays a sweep, which then competes with a call.
+    for delay in 0..5_u32 {
+        run_once(World::builder().without_database(), delay.into(), async |world| {
+            let context = world.start(1, [Kind::of::<Room>().idle_after(IDLE)]).await;
+            let room = RoomClient::new(&context, "a");
+            sleep(delay * SECOND).await;
+            room.touch().await.unwrap();
+            world.inject(Fault::new(Action::Stall, 0, 3 * SECOND));
+            sleep(SECOND).await;
+            let touch = async |member| RoomClient::new(&member, "a").touch().await;
+            assert_eq!(world.spawn_on(0, touch).await, Ok(Ok(2)));
+            sleep(IDLE - SECOND / 10).await;
+            assert_eq!(room.touch().await, Ok(3), "after {delay} s");
+        });
+    }
 }
