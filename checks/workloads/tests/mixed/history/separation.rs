@@ -72,8 +72,11 @@ impl History {
             || activation.reason.as_deref() == Some("discarded")
             || self.is_deactivation_requested(activation.grain, &life);
         let yields = last.is_some_and(is_lost) && is_explained;
+        let members =
+            last.filter(|it| it.process != activation.process).and_then(|it| it.member).zip(activation.member);
+        let has_merged = members.is_some_and(|(old, new)| self.share_a_topology(old, new, &(..began)));
         self.has_late_network(activation.process.host, &(began..began))
-            && (yields || self.rivals_of(activation).next().is_some())
+            && (yields && !has_merged || self.rivals_of(activation).next().is_some())
     }
 
     /// Whether a second cluster has ended with an activation, while a stalled member kept an earlier state. No process
