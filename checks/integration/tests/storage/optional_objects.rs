@@ -162,7 +162,7 @@ async fn index_returns_the_answers_of_a_slot_by_time() {
 #[tokio::test]
 #[ignore = "drill"]
 async fn horizon_stays_behind_an_uncommitted_row() {
-    let Some(server) = Server::start("horizon").await else { return };
+    let Some(server) = Server::start_with("horizon", "fsync=off max_prepared_transactions=1").await else { return };
     let storage = connect(&server.url("postgres")).await;
     let backup = server.session("postgres").await;
     let append = async |rows| {
@@ -179,7 +179,8 @@ async fn horizon_stays_behind_an_uncommitted_row() {
     let after = append(1).await;
     let sampled = "pg_stat_activity WHERE query LIKE '/* gristmill%pg_locks%' AND state = 'idle' AND query_start >";
     let admin = server.session("postgres").await;
-    for _ in 0..3 {
+    for statement in ["SELECT", "PREPARE TRANSACTION 'slow'", "SELECT", "SELECT"] {
+        slow.batch_execute(statement).await.unwrap();
         let now: String = storage.select(&Sql::new("SELECT now()")).await.unwrap()[0].get("now").unwrap();
         let has_sampled = async || {
             assert_eq!(storage.append_horizon(), Some(before));
@@ -187,7 +188,7 @@ async fn horizon_stays_behind_an_uncommitted_row() {
         };
         eventually("the locks were read again", has_sampled).await;
     }
-    slow.batch_execute("COMMIT").await.unwrap();
+    slow.batch_execute("COMMIT PREPARED 'slow'").await.unwrap();
     eventually("the horizon follows again", async || storage.append_horizon() == Some(after)).await;
     backup.batch_execute("COMMIT").await.unwrap();
     eventually("the snapshot is gone", async || storage.append_horizon().is_none()).await;

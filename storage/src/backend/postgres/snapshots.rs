@@ -44,10 +44,11 @@ const OLDEST: &str =
     ) AS snapshots (oldest) WHERE oldest IS NOT NULL ORDER BY 3 DESC LIMIT 1";
 
 /// The reference to `last` makes the server read the sequence before the locks. In databases that were copied
-/// from one template, the sequence has the same OID.
+/// from one template, the sequence has the same OID. The locks of a prepared transaction have no `pid`.
 const APPENDING: &str = "SELECT last, ARRAY(
         SELECT virtualtransaction FROM pg_locks
-        WHERE relation = 'gristmill_appended'::regclass AND mode = 'RowExclusiveLock' AND pid <> pg_backend_pid()
+        WHERE relation = 'gristmill_appended'::regclass AND mode = 'RowExclusiveLock'
+            AND pid IS DISTINCT FROM pg_backend_pid()
             AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) AND last >= 0
     ) FROM (SELECT COALESCE(pg_sequence_last_value('gristmill_appended'), 0) OFFSET 0) AS sequence (last)";
 
