@@ -352,6 +352,18 @@ fn sweeper_tick_is_bounded_and_starves_nobody() {
     }
 }
 
+#[test]
+fn sweeper_leaves_a_recent_call_only_to_its_sender() {
+    let is_woken = |sender, sent| {
+        let rows = [(inbox_key(0), encoded(&StoredCall { sender, ..call("alice", sent) }))];
+        let (_, woken) = tick(&mut Sweeper::new(Sweep::Inboxes, keys::slot(&grain("alice"))), &rows);
+        !woken.is_empty()
+    };
+    assert!(is_woken(None, NOW));
+    assert!(!is_woken(Some(grain("bob")), NOW - 499));
+    assert!(is_woken(Some(grain("bob")), NOW - 500));
+}
+
 /// The wakes of the first tick are lost, as they are if a member's queue overflows.
 #[test]
 fn sweeper_follows_the_rate_at_which_calls_are_handled() {

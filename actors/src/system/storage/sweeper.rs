@@ -6,6 +6,7 @@
 mod gauges;
 mod requests;
 
+use std::ops::RangeInclusive;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -26,8 +27,9 @@ use crate::runtime::environment::{random, random_range};
 use crate::runtime::sync::lock;
 use crate::telemetry::CountedCalls;
 
-/// The longest interval between two rounds. The actual one is random, so that members do not poll at the same time.
-const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between two rounds is random, so that members do not poll at the same time. It leaves a call that a
+/// round finds time to begin within a second of its commit.
+const ROUND_INTERVAL: RangeInclusive<Duration> = Duration::from_millis(850)..=Duration::from_millis(900);
 
 /// Sweeps for as long as the node runs. Returns if the storage backend does not support transactions.
 pub(crate) async fn sweep(cluster: ClusterContext, storage: Store) {
@@ -36,7 +38,7 @@ pub(crate) async fn sweep(cluster: ClusterContext, storage: Store) {
     let mut slots = Slots { cluster: &cluster, slots: Default::default() };
     let mut in_flight = FuturesUnordered::new();
     loop {
-        let mut next_round = pin!(sleep(random_range(ROUND_INTERVAL * 3 / 4..=ROUND_INTERVAL)));
+        let mut next_round = pin!(sleep(random_range(ROUND_INTERVAL)));
         in_flight.extend(slots.begin_round(storage.append_horizon()).into_iter().map(&execute));
 
         while !in_flight.is_empty() {

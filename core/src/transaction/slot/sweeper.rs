@@ -1,4 +1,4 @@
-//! Wakes the grains of a slot that have pending durable calls, because a wake was lost or a scheduled call is due.
+//! Wakes the grains of a slot that have pending durable calls, because no wake has reached them or a call is due.
 //!
 //! A sweeper modifies no calls, so it is harmless if two members sweep one slot. Each sweeper performs one [`Sweep`],
 //! and its work per tick is bounded regardless of the backlog:
@@ -11,7 +11,7 @@
 //! The cursors through the inboxes and the overdue rows wrap around. While the backend has an old snapshot, they start
 //! from what the sweeper's [`SlotTracker`] remembers.
 //!
-//! So a call whose wake was lost is found within about a second. A backlog adds up to a second for every 2,000 grains
+//! So a call without a wake is found within about a second. A backlog adds up to a second for every 2,000 grains
 //! with pending calls, and for each page of overdue `D` rows in the slot, which grows from 128 to 4,096 rows. An old
 //! snapshot can delay fallbacks, and scheduled calls that were stored after their due time.
 
@@ -51,7 +51,7 @@ const NEW_PAGE: usize = 512;
 /// The number of such pages in a tick.
 const MAX_NEW_PAGES: usize = 16;
 
-/// A more recent call is left to its sender's wake.
+/// A more recent call is left to its sender's wake. One from the application's own transaction has no sender.
 const WAKE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// An action requested by a [`Sweeper`] or an [`Upkeep`](crate::transaction::Upkeep). Each except a wake gets one
@@ -324,12 +324,14 @@ impl Sweeper {
         grains
     }
 
-    /// Wakes a grain unless the first row of its inbox is recent.
+    /// Wakes a grain, unless another grain has just sent the first call of its inbox.
     fn wake_inbox(&mut self, grain: ClusterIdentity, key: &[u8], value: &Bytes, now: u64, out: &mut SlotOut) {
-        let since = StoredCall::decode(value.clone()).ok().map(|call| call.waits_since()).filter(|since| *since > 0);
+        let call = StoredCall::decode(value.clone()).unwrap_or_default();
+        let since = Some(call.waits_since()).filter(|since| *since > 0);
         self.oldest = self.oldest.into_iter().chain(since).min();
         // A time in the future comes from a clock that is ahead, and delays nothing.
-        if since.is_none_or(|since| since > now || wall_time::between(since, now) >= WAKE_TIMEOUT) {
+        let is_recent = since.is_some_and(|since| since <= now && wall_time::between(since, now) < WAKE_TIMEOUT);
+        if !is_recent || call.sender.is_none() {
             let number = keys::parse_inbox(key).map_or(0, |(_, number)| number);
             out.effect(Request::Wake(grain, Due { number, ..Due::default() }));
         }
