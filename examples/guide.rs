@@ -22,6 +22,8 @@ mod guide {
     struct Jobs;
     #[doc = include_str!("../docs/guide/queues.md")]
     struct Queues;
+    #[doc = include_str!("../docs/guide/job-recipes.md")]
+    struct JobRecipes;
     #[doc = include_str!("../docs/guide/atomic.md")]
     struct Atomic;
     #[doc = include_str!("../docs/guide/scheduling.md")]

@@ -44,6 +44,7 @@ pub mod discovery {
 /// A grain sends them through its [`Turn`](crate::Turn).
 /// [`ClusterContext::durable_calls`](crate::ClusterContext::durable_calls) lists those that are pending.
 pub mod durable {
+    pub use crate::grain::durable::encoded::EncodedCall;
     pub use crate::grain::durable::outgoing::{GrainCall, OutgoingCall};
     pub use crate::grain::durable::recurrence::Recurrence;
     pub use crate::grain::durable::turn::{Later, Sent};

@@ -82,5 +82,5 @@ pub use self::stored::format::{
     Due, DueCall, OriginalHashes, STORED_TOPIC_KIND, StoredAnswer, StoredCall, StoredJob, StoredTrace, Successor,
 };
 pub use self::stored::index_scan::IndexScan;
-pub use self::stored::{keys, subscription};
+pub use self::stored::{encoded, keys, subscription};
 pub use crate::work::poison::MAX_DEATHS;

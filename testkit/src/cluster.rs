@@ -3,6 +3,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill::durable::EncodedCall;
 use gristmill::{
     ClusterConfig, ClusterConfigBuilder, ClusterIdentity, GrainStorage, Kind, MemoryNetwork, MemoryProvider,
     MemoryStorage, Shutdown, ShutdownError, Timing, Topology,
@@ -12,6 +13,7 @@ use gristmill::{Sql, SqlRow, SqliteStorage};
 use tokio::time::Instant;
 
 use crate::boxed::BoxFuture;
+use crate::encoded;
 use crate::node::{Role, TestNode};
 use crate::storage::FaultyStorage;
 use crate::wire::{Wire, WiredStorage};
@@ -178,6 +180,19 @@ impl TestCluster {
             panic!("the cluster has no tables: call TestClusterBuilder::tables")
         };
         database.select(&sql).await.unwrap_or_else(|error| panic!("cannot run `{}`: {error}", sql.text()))
+    }
+
+    /// Stands in for a transaction of the application that sends this call and commits. Returns `false` if the call
+    /// is [unique](EncodedCall::unique) and was sent before.
+    ///
+    /// It writes to [`storage`](Self::storage), and bypasses its hooks.
+    ///
+    /// # Panics
+    /// If the key of the call is too long, or the backend fails.
+    pub async fn send_encoded(&self, call: &EncodedCall) -> bool {
+        let commit = encoded::commit(call, rand::random(), gristmill::generated::wall_clock());
+        let result = self.storage.backend().commit(&commit).await;
+        encoded::is_sent(result)
     }
 
     /// The node with this number, running or stopped.

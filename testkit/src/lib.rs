@@ -44,6 +44,7 @@ mod boxed;
 mod cluster;
 #[cfg(feature = "contract")]
 mod contract;
+mod encoded;
 mod grain;
 mod message;
 mod node;

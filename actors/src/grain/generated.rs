@@ -73,7 +73,7 @@ pub use crate::call::trace::w3c::is_traceparent;
 pub use crate::grain::struct_grain::contract;
 #[cfg(feature = "serde")]
 pub use crate::grain::struct_grain::support as structure;
-pub use gristmill_storage::internal::{Environment, jump_clock};
+pub use gristmill_storage::internal::{Environment, jump_clock, wall_clock};
 
 /// The argument or result of a call. This trait exists only to improve the compiler's error message.
 #[diagnostic::on_unimplemented(

@@ -26,7 +26,7 @@ const DELIVERY_TIME: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Wakes the target of durable calls that have just been committed.
-pub(super) async fn wake_receiver(cluster: &ClusterContext, grain: ClusterIdentity, due: Due) {
+pub(crate) async fn wake_receiver(cluster: &ClusterContext, grain: ClusterIdentity, due: Due) {
     if is_cached(cluster, &grain) {
         return wake(cluster.clone(), grain, &due).await;
     }

@@ -29,6 +29,15 @@ impl GrainRef {
         Observed { counters: self.counters(node, method), begun, outcome: Outcome::Cancelled, span }
     }
 
+    /// The trace context of a durable call that no turn sends; may be empty.
+    pub(crate) fn trace_of_durable_call(&self, method: &str) -> String {
+        match self.span(Side::Producer, method) {
+            Some(span) => span.context,
+            None if self.trace.is_empty() => Running::trace(),
+            None => self.trace.to_string(),
+        }
+    }
+
     fn span(&self, side: Side, method: &str) -> Option<Box<CallSpan>> {
         let is_one_way = matches!(side, Side::Producer);
         let loops = is_one_way && self.trace.is_empty() && Running::loops(self.cluster.id(), &self.identity);

@@ -3,6 +3,7 @@
 pub(super) mod canonical;
 pub(super) mod child;
 pub(super) mod commit;
+pub mod encoded;
 pub(super) mod format;
 pub(super) mod index_scan;
 pub mod keys;

@@ -26,6 +26,7 @@ pub(super) fn expand(block: &Block) -> TokenStream {
         quote!(#(#conditions)* #support::DeclaredIndex::new::<Self, _>(#index))
     });
     let dispatchers = [Shape::Change, Shape::Read, Shape::Stream, Shape::Job].map(|shape| dispatcher(methods, shape));
+    let job_check = job_check(methods);
 
     let has_plain_value = |it: &&Method| Returns::Value == if it.shape == Shape::Stream { it.item } else { it.returns };
     let aliases = methods.iter().filter(has_plain_value).map(reject_alias);
@@ -58,6 +59,7 @@ pub(super) fn expand(block: &Block) -> TokenStream {
             }
 
             #(#dispatchers)*
+            #job_check
         }
     }
 }
@@ -140,6 +142,29 @@ fn dispatcher(methods: &[Method], shape: Shape) -> Option<TokenStream> {
             match __method {
                 #(#arms)*
                 _ => ::core::result::Result::Err(#support::no_method(__method)),
+            }
+        }
+    })
+}
+
+/// Generates the function that only decodes the arguments of a job.
+fn job_check(methods: &[Method]) -> Option<TokenStream> {
+    let arm = |(id, method): (usize, &Method)| {
+        let conditions = &method.conditions;
+        let signature = method.signature();
+        quote!(#(#conditions)* #id => ::gristmill::generated::structure::check_arguments(__call, &#signature),)
+    };
+    let arms: Vec<_> = methods.iter().enumerate().filter(|(_, method)| method.shape == Shape::Job).map(arm).collect();
+    (!arms.is_empty()).then(|| {
+        quote! {
+            fn __check_job(
+                __method: usize,
+                __call: &::gristmill::Call<'_>,
+            ) -> ::core::result::Result<(), ::std::string::String> {
+                match __method {
+                    #(#arms)*
+                    _ => ::core::result::Result::Ok(()),
+                }
             }
         }
     })

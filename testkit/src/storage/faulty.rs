@@ -125,6 +125,11 @@ impl FaultyStorage {
         *self.hooks() = Hooks::default();
     }
 
+    /// The backend without the hooks.
+    pub(crate) fn backend(&self) -> &dyn GrainStorage {
+        &*self.backend
+    }
+
     fn hooks(&self) -> MutexGuard<'_, Hooks> {
         self.hooks.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -8,6 +8,7 @@ use gristmill::generated::simulation::{SYSTEM_KIND, excerpt, json_excerpt};
 use gristmill::storage::{Commit, NewState, RowChange, StateChange};
 use gristmill_core::topic::log::{RESUME, entry_rows};
 use gristmill_core::transaction::StoredCall;
+use gristmill_core::transaction::encoded::SENT;
 use gristmill_core::transaction::job::{JOB, Step, queue_call_id, wake_up_id};
 use gristmill_core::transaction::keys::{self, RowKind, Table};
 use gristmill_core::transaction::recovery::RECEIPT;
@@ -136,7 +137,7 @@ impl<'a> Row<'a> {
 
     fn describe(&self, grain: &ClusterIdentity) -> Option<String> {
         Some(match (self.kind, self.value) {
-            (RowKind::Answer { method: RECEIPT }, _) => return None,
+            (RowKind::Answer { method: RECEIPT | SENT }, _) => return None,
             (RowKind::Answer { method }, Some(_)) => format!("stores the reply to {method}"),
             (RowKind::Inbox, Some(_)) => self.describe_inbox(grain)?,
             (RowKind::Schedule, _) if !self.is_wake_up(grain) => self.describe_schedule(grain)?,

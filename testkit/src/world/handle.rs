@@ -7,19 +7,24 @@ use std::panic::Location;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use gristmill::durable::EncodedCall;
 use gristmill::generated::simulation::Retryable;
 #[cfg(feature = "sqlite")]
 use gristmill::storage::{Sql, SqlRow};
 use gristmill::{ClusterActor, ClusterContext, Kind, StartError};
 use tokio::time::sleep;
 
+use super::history::{CommitOutcome, Entry, Event, SentCommit};
 use super::host::ProcessId;
 use super::node::Node;
 use super::plan::PointKind;
 use super::settings::Settings;
 use super::settle::{WORK_TIMEOUT, settle, stale_grains};
 use super::state::{Command, CreateKinds, Injection, Shared};
+use super::storage::complete;
 use crate::boxed::BoxFuture;
+use crate::encoded;
+use crate::stored::summarize;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const FIRST_BACKOFF: Duration = Duration::from_millis(50);
@@ -199,6 +204,29 @@ impl World {
             Ok(rows) => rows,
             Err(error) => self.fail("a query has failed", format!("`{}`: {error}", sql.text())).await,
         }
+    }
+
+    /// Stands in for a transaction of the application that sends this call and commits. Returns `false` if the call
+    /// is [unique](EncodedCall::unique) and was sent before. No fault affects that commit, but the faults resume for
+    /// the delivery.
+    ///
+    /// # Panics
+    /// If the key of the call is too long.
+    pub async fn send_encoded(&self, call: &EncodedCall) -> bool {
+        self.resume_faults();
+        let mut state = self.shared.lock();
+        let Some(backend) = state.backend.clone() else { panic!("a durable call needs a storage backend") };
+        let now = state.wall_clock().as_millis() as u64;
+        // The length of the history is unique, because each call that is sent adds an entry.
+        let commit = encoded::commit(call, state.history.len() as u128, now);
+        let is_sent = encoded::is_sent(complete(backend.commit(&commit)));
+        if is_sent {
+            let at = state.now;
+            let process = state.running.as_ref().map(|running| running.process);
+            let sent = Arc::new(SentCommit { summary: summarize(&commit), commit, sent_at: at, is_part: false });
+            state.history.push(Entry { at, process, event: Event::Commit(sent, CommitOutcome::Applied) });
+        }
+        is_sent
     }
 
     #[track_caller]

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::fmt;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
@@ -19,8 +20,9 @@ use crate::runtime::environment::random;
 /// The maximum size of the message of a durable call.
 pub(crate) const MAX_CALL_BYTES: usize = 64 * 1024;
 
-/// A call that has not been awaited, and that a [`Turn`](crate::Turn) can send: what a method of a generated client
-/// returns, unless it is a read. This trait is sealed.
+/// A call that has not been awaited, and that a [`Turn`](crate::Turn) or an
+/// [`EncodedCall`](crate::durable::EncodedCall) can send: what a method of a generated client returns, unless it is a
+/// read. This trait is sealed.
 #[diagnostic::on_unimplemented(
     message = "a turn cannot send `{Self}`",
     label = "not a call that changes a grain",
@@ -37,6 +39,8 @@ pub trait OutgoingCall {
 pub struct Captured {
     pub(crate) call: Result<StoredCall, GrainError>,
     pub(crate) hash: Hash,
+    /// The reference on which a client has made the call.
+    pub(crate) target: Option<Arc<GrainRef>>,
 }
 
 /// Computes the id of a scheduled call, which equal calls share.
@@ -57,7 +61,7 @@ thread_local! {
 }
 
 /// Exists while the next call is to be captured instead of sent, and receives that call.
-type CaptureSlot = Option<Result<StoredCall, GrainError>>;
+type CaptureSlot = Option<Captured>;
 
 impl<F> GrainCall<F> {
     pub(crate) const fn new(call: F) -> Self {
@@ -92,10 +96,10 @@ impl Captured {
     fn by_polling(poll: &mut dyn FnMut(&mut Context<'_>)) -> Self {
         let before = CAPTURE.replace(Some(None));
         poll(&mut Context::from_waker(Waker::noop()));
-        let captured = CAPTURE.replace(before).flatten();
-        let call =
-            captured.unwrap_or_else(|| Err(GrainError::internal("a turn cannot send a call that was already awaited")));
-        Self { call, hash: StoredCall::hash }
+        CAPTURE.replace(before).flatten().unwrap_or_else(|| {
+            let call = Err(GrainError::internal("a turn cannot send a call that was already awaited"));
+            Self { call, hash: StoredCall::hash, target: None }
+        })
     }
 
     /// Returns the call if it can be stored.
@@ -135,7 +139,8 @@ fn is_capturing() -> bool {
 }
 
 fn capture(grain: &GrainRef, method: &str, message: Vec<u8>) {
-    CAPTURE.set(Some(Some(stored_call(grain, method, message.into()))));
+    let call = stored_call(grain, method, message.into());
+    CAPTURE.set(Some(Some(Captured { call, hash: StoredCall::hash, target: Some(Arc::new(grain.clone())) })));
 }
 
 /// Creates a durable call with the metadata of the reference, and that of the running grain.

@@ -202,6 +202,14 @@ pub fn arguments<A, T, E, G>(call: &Call<'_>, of: &Signature<A, T, E>, grain: &T
     decode_arguments(call, &of.codec, &grain.scope)
 }
 
+/// Checks that the arguments of a job can be decoded.
+///
+/// # Errors
+/// Describes the argument that is unknown, missing, or has another type.
+pub fn check_arguments<A, T, E>(call: &Call<'_>, of: &Signature<A, T, E>) -> Result<(), String> {
+    (of.codec.decode)(of.codec.names, &call.envelope().data).map(drop)
+}
+
 fn decode_arguments<A>(call: &Call<'_>, of: &ArgumentCodec<A>, scope: &Scope) -> Result<A, GrainError> {
     let data = &call.envelope().data;
     // Any other message that `Definition::find` accepts has no arguments.

@@ -38,6 +38,7 @@ mod own_runtime;
 mod poison;
 mod retention;
 mod rows;
+mod sending;
 mod tables;
 mod topics;
 mod unrelated;

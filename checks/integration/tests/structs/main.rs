@@ -14,6 +14,7 @@ mod conversions;
 mod defaults;
 mod departures;
 mod drains;
+mod encoded_calls;
 mod jobs;
 #[path = "../../../neighbours/src/json.rs"]
 mod json_features;

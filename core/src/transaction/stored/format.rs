@@ -295,7 +295,8 @@ impl StoredCall {
     }
 
     /// The id by which its job is cancelled.
-    pub(crate) fn label(&self) -> &[u8] {
+    #[must_use]
+    pub fn label(&self) -> &[u8] {
         self.job.as_ref().map_or(&[], |job| &job.label)
     }
 

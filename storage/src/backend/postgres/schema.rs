@@ -6,6 +6,7 @@
 pub(super) mod durability;
 mod functions;
 pub(super) mod optional;
+pub(super) mod send;
 mod tables;
 
 use std::sync::Arc;

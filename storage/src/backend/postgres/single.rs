@@ -58,6 +58,7 @@ impl Single {
         let objects = Arc::new(OptionalObjects::new(Arc::clone(planner)));
         if has_rows {
             objects.create(database).await?;
+            schema::send::create(database).await?;
         }
         let snapshots = Arc::new(SnapshotMonitor::new(Arc::clone(database)));
         let commits = Commits {

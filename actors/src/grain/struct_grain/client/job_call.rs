@@ -79,13 +79,13 @@ impl<T, Q> fmt::Debug for JobCall<T, Q> {
 
 impl UntypedJob {
     fn capture(self) -> Captured {
-        let Captured { call, hash } = self.request.__capture();
+        let Captured { call, hash, target } = self.request.__capture();
         let labelled = |call: StoredCall| {
             let label = self.name.unwrap_or_else(|| hash(&call)).to_vec().into();
             let queue = self.queue.map(QueueText::checked).transpose()?;
             Ok(StoredCall { job: Some(Box::new(StoredJob { label, queue, ..StoredJob::default() })), ..call })
         };
-        Captured { call: call.and_then(labelled), hash: label_of }
+        Captured { call: call.and_then(labelled), hash: label_of, target }
     }
 }
 

@@ -171,7 +171,7 @@ impl UntypedRequest {
             ))),
             Ok(()) => stored_call(&self.grain, method, Bytes::from(&arguments::without_typed_caller(arguments))),
         };
-        Captured { call, hash: hash_by_value }
+        Captured { call, hash: hash_by_value, target: Some(self.grain) }
     }
 }
 

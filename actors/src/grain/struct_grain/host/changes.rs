@@ -16,7 +16,7 @@ use crate::grain::struct_grain::job::host::JobHost;
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::codec::AnyState;
 use crate::grain::struct_grain::shared::context::abandoned;
-use crate::grain::struct_grain::shared::definition::{Method, Shape};
+use crate::grain::struct_grain::shared::definition::{Method, Shape, has_waiting_caller};
 use crate::grain::struct_grain::shared::erased::{Answer, AnyView, Definition, Invocation};
 use crate::grain::struct_grain::shared::state::Current;
 use crate::grain::{DeactivationReason, GrainContext};
@@ -127,8 +127,9 @@ impl Changes {
         }
 
         match (method.shape, &self.jobs) {
-            (Shape::Change, _) => {}
-            (Shape::Job, Some(jobs)) => return jobs.start(method.name).map(Dispatch::Done),
+            (Shape::Change, _) if has_waiting_caller(call.envelope()) => {}
+            (Shape::Change, _) => self.check_no_queue(method)?,
+            (Shape::Job, Some(jobs)) => return jobs.start(method, &call).map(Dispatch::Done),
             (Shape::Read, _) => return Ok(Dispatch::Read(Box::pin(self.read_in_turn(view, method, call.envelope())))),
             (Shape::Stream | Shape::Job, _) => {
                 let problem =
@@ -147,6 +148,16 @@ impl Changes {
             jobs.act_for(&caller.id, current)?;
         }
         Ok(Dispatch::Change(OpenChange { changes: self, method, message: call.envelope(), view, current }))
+    }
+
+    /// The SQL function does not know which methods are jobs. Any other call with a queue has a label.
+    fn check_no_queue(&self, method: &Method) -> Result<(), GrainError> {
+        let has_queue = |call: &StoredCall| call.queue().is_some() && call.label().is_empty();
+        if self.activation.driver.pipeline.running_call(has_queue) != Some(true) {
+            return Ok(());
+        }
+        let problem = format!("`{}` is a change, and only a job has a queue: send it without one", method.name);
+        Err(GrainError::new(ErrorCode::InvalidArgument, problem))
     }
 
     /// Runs a read that is a part of an atomic call. A trait grain's client can also send one as a durable call,

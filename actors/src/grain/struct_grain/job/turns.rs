@@ -16,7 +16,10 @@ use super::divergence::DivergingJob;
 use super::host::JobHost;
 use crate::call::other_codes::RESOURCE_EXHAUSTED;
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply, Reserved};
+use crate::grain::struct_grain::client::untyped::hash_by_value;
+use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::codec::AnyState;
+use crate::grain::struct_grain::shared::definition::Method;
 use crate::grain::struct_grain::shared::erased::AnyView;
 use crate::grain::struct_grain::shared::run::{Run, Updated};
 use crate::grain::struct_grain::shared::state::{Current, Save};
@@ -26,17 +29,32 @@ use crate::telemetry::observer::struct_grain as observer;
 
 impl JobHost {
     /// Starts the job of a durable call.
-    pub(crate) fn start(self: &Arc<Self>, name: &str) -> Result<Reply, GrainError> {
-        let Some(call) = self.activation.driver.pipeline.running_call(StoredCall::clone) else {
-            let problem = format!("`{name}` is a job, which cannot be called directly: a turn has to send it");
+    pub(crate) fn start(self: &Arc<Self>, method: &Method, message: &Call<'_>) -> Result<Reply, GrainError> {
+        let Some(mut call) = self.activation.driver.pipeline.running_call(StoredCall::clone) else {
+            let problem = format!("`{}` is a job, which cannot be called directly: a turn has to send it", method.name);
             return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
         };
+        // Only the function `gristmill_send` gives a job no label, by which an equal call cancels it.
+        if call.label().is_empty() {
+            self.check_arguments(method, message)?;
+            let label = hash_by_value(&call).to_vec().into();
+            call.job.get_or_insert_default().label = label;
+        }
         let snapshot = self.activation.driver.pipeline.begin_job_turn();
         let current = Current::of(snapshot.as_ref())?;
         let mut jobs = current.jobs.as_deref().cloned().unwrap_or_default();
         self.in_turn(|turn| jobs.start(call, turn))?.map_err(GrainError::internal)?;
         self.end_turn(current.unchanged(), Some(jobs), None);
         Reply::empty()
+    }
+
+    /// No compiler has checked a call from SQL. As a failing job, a malformed one would take the room of others in its
+    /// queue, so it stays a failing call.
+    fn check_arguments(&self, method: &Method, message: &Call<'_>) -> Result<(), GrainError> {
+        let Activation { definition, context, .. } = &*self.activation;
+        let checked = definition.check_job.map_or(Ok(()), |check| check(method.id, message));
+        let member = context.cluster().address().as_str();
+        checked.map_err(|problem| GrainError::unknown_arguments(context.identity(), member, method.name, &problem))
     }
 
     /// Notes a heartbeat before it waits in the mailbox, where slow changes would make its runner seem silent.

@@ -120,6 +120,12 @@ where
     {
         ready(Err(no_method(method)))
     }
+
+    /// Decodes the arguments of a job, and runs nothing.
+    #[doc(hidden)]
+    fn __check_job(_method: usize, _: &Call<'_>) -> Result<(), String> {
+        Ok(())
+    }
 }
 
 /// Runs the `job_limit` method for a queue, or for the grain. It fails if the name of the queue is not valid.

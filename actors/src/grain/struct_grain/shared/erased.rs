@@ -55,9 +55,11 @@ pub(crate) struct Definition {
     pub(crate) stream: Option<RunStream>,
     pub(crate) hook: Option<RunHook>,
     pub(crate) job: Option<fn(JobInvocation<'_>) -> BoxFuture<'_, Answer>>,
+    pub(crate) check_job: Option<CheckJob>,
     pub(crate) job_limit: Option<RunLimit>,
 }
 
+type CheckJob = fn(usize, &Call<'_>) -> Result<(), String>;
 type RunLimit = fn(LimitInvocation<'_>) -> Result<JobLimit, String>;
 type RunStream = fn(Invocation<'_>, Outlet) -> BoxFuture<'_, Answer>;
 type RunHook = fn(Invocation<'_>) -> BoxFuture<'_, Result<Changed, GrainError>>;
@@ -148,6 +150,7 @@ impl Definition {
                 stream: if has.streams { Some(stream::<G>) } else { None },
                 hook: if has_hooks { Some(hook::<G>) } else { None },
                 job: if has.jobs { Some(job::<G>) } else { None },
+                check_job: if has.jobs { Some(G::__check_job) } else { None },
                 job_limit: if G::__JOB_LIMIT.is_some() { Some(job_limit::<G>) } else { None },
             }
         }

@@ -341,7 +341,7 @@ impl Scope {
     fn call(&self, topic: &ErasedTopic, method: &str, request: Result<impl Message, RequestError>) -> Captured {
         let call = |request| stored_call(&self.context.cluster().grain(topic.grain()), method, Bytes::from(request));
         let call = request.map_err(GrainError::internal).and_then(|request| call(request.encode_to_vec()));
-        Captured { call, hash: StoredCall::hash }
+        Captured { call, hash: StoredCall::hash, target: None }
     }
 
     fn subscribe(&self, topic: &ErasedTopic, method: &str, argument: &str) {
