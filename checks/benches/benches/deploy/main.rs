@@ -427,6 +427,13 @@ fn main() {
     {
         queues::check_rollback(case, old, new);
     }
+    let case = "rolling back with jobs from SQL";
+    if let [old, _] = &programs()[..]
+        && wanted(case)
+        && supports(old, "queues")
+    {
+        queues::check_jobs_from_sql(case, old);
+    }
     let case = "rolling upgrade without a database";
     if let [old, _] = &programs()[..]
         && wanted(case)

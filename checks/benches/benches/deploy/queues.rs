@@ -3,6 +3,8 @@
 //!
 //! The current build queues jobs in a paused grain, one of them a child. The old build, whose program has no limits,
 //! then runs jobs of its own in that grain. Finally the current build resumes the backlog.
+//!
+//! A second case checks that the old build runs the jobs that the SQL function of the current one sends.
 
 mod mailer;
 
@@ -33,6 +35,21 @@ pub(crate) fn check_rollback(case: &str, old: &str, new: &str) {
     row(case, "queued jobs that ran once after the next upgrade", CHILD + 1, CHILD + 1);
 }
 
+pub(crate) fn check_jobs_from_sql(case: &str, old: &str) {
+    let Some((_server, url)) = run(database()) else { return };
+    let last = QUEUED.end - 1;
+    let send = format!(
+        "SELECT gristmill_send('mailer', 'smtp', 'deliver', json_build_object('number', number),
+            queue => NULLIF(number % 3, 0)::text, unique_key => number::text)
+        FROM generate_series(0, {last}) AS number, generate_series(1, 2)"
+    );
+    let address = url.clone();
+    run(async move { PostgresStorage::connect(&address).await.unwrap().execute_batch(&send).await.unwrap() });
+    let done = OtherProcess::start_build(old, &format!("queues\nreceive\n{url}")).said.clone();
+    assert_eq!(done, format!("{:?}", Vec::from_iter(QUEUED)));
+    row(case, "jobs that ran once", QUEUED.len(), QUEUED.len());
+}
+
 /// Runs one stage on a member, and prints the numbers of the jobs that are done.
 pub(crate) async fn run_stage(stage: &str, url: &str) {
     let config = config(&[]).storage(PostgresStorage::connect(url).await.unwrap()).kind(Kind::of::<Mailer>());
@@ -53,6 +70,7 @@ pub(crate) async fn run_stage(stage: &str, url: &str) {
             mailer.enqueue(AFTER_ROLLBACK).await.unwrap();
             await_jobs(mailer.clone(), AFTER_ROLLBACK.len()).await;
         }
+        "receive" => await_jobs(mailer.clone(), QUEUED.len()).await,
         _ => {
             mailer.set_paused(false).await.unwrap();
             await_jobs(mailer.clone(), AFTER_ROLLBACK.end as usize).await;

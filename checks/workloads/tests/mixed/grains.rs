@@ -24,7 +24,7 @@ use gristmill::hosting::IncomingCall;
 use gristmill::{GrainError, Kind};
 
 use self::batcher::Batcher;
-pub(crate) use self::client::{CallOptions, TAG, call, notify, tagged_request, topic};
+pub(crate) use self::client::{CallOptions, TAG, call, encode, notify, tagged_request, topic};
 use self::dispatcher::Dispatcher;
 pub(crate) use self::execution::{Execution, Refused};
 pub(crate) use self::ledger::{Ledger, LedgerClient, job};

@@ -25,6 +25,7 @@ mod atomic;
 mod calls;
 mod deletion;
 mod durable_calls;
+mod encoded_calls;
 mod followers;
 mod hooks;
 mod jobs;

@@ -32,6 +32,7 @@ const FEATURES: &[Feature] = &[
     crate::queries::FEATURE,
     crate::streams::FEATURE,
     crate::durable_calls::FEATURE,
+    crate::encoded_calls::FEATURE,
     crate::series::FEATURE,
     crate::topics::FEATURE,
     crate::jobs::FEATURE,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use gristmill::calls::{MetadataKey, Request};
-use gristmill::durable::{OutgoingCall, Sent};
+use gristmill::durable::{EncodedCall, OutgoingCall, Sent};
 use gristmill::pubsub::Topic;
 use gristmill::{CallError, ClusterContext, GrainClient as _, GrainRef, RequestError, Turn};
 
@@ -60,6 +60,13 @@ pub(crate) async fn notify(context: &ClusterContext, target: Grain, change: &Cha
         return tagged_grain(context, target, change).notify(json(change)).await.map_err(CallError::Failed);
     }
     tagged_request(context, target, change).one_way().await
+}
+
+pub(crate) fn encode(context: &ClusterContext, target: Grain, change: &Change) -> EncodedCall {
+    match target {
+        Grain::Tally => EncodedCall::new(tagged_tally(context, change).apply(json(change))).unwrap(),
+        _ => EncodedCall::new(tagged_request(context, target, change)).unwrap(),
+    }
 }
 
 /// The call and its fallback inherit their tag.
