@@ -84,3 +84,25 @@ async fn queues_are_shown_paused_and_resumed() {
     discard("--yes").assert_text(0, r#"Discarded the jobs in the queue "acme""#);
     WAIT.value_blocking(|| discard("--dry-run"), |plan| plan.text.contains("Nothing to do"));
 }
+
+/// "Migrating away from grains" in the guide.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_mail_is_left_once_the_guide_finds_no_work() {
+    let (_, section) = include_str!("../../../docs/guide/tables.md").split_once("## Migrating away").unwrap();
+    let commands = Vec::from_iter(section.lines().filter_map(|line| line.trim().strip_prefix("$ gristmill ")));
+    let commands = Vec::from_iter(commands.iter().map(|command| Vec::from_iter(command.split(' '))));
+    let node = Node::start(member().storage(MemoryStorage::new()).kind(Kind::of::<Mailer>())).await;
+    let server = &node.server;
+    let is_empty = |command: &[&str]| server.run(command).text.starts_with("No ");
+    let finds_no_work = || commands.iter().chain(&commands).all(|command| is_empty(command));
+
+    let mailer = MailerClient::new(&node.context, "smtp");
+    mailer.send("shop".into(), 0).await.unwrap();
+    server.run(&["pause", "mailer/smtp", "--yes"]).assert_text(0, "Paused");
+    mailer.send("shop".into(), 99).await.unwrap();
+    assert_eq!(Vec::from_iter(commands.iter().map(|command| is_empty(command))), [true, false], "{commands:?}");
+
+    server.run(&["resume", "mailer/smtp", "--yes"]).assert_text(0, "Resumed");
+    WAIT.until_blocking("no work is left", finds_no_work);
+    assert_eq!(mailer.sent().await.unwrap().len(), 99);
+}

@@ -184,7 +184,7 @@ async fn the_privileges_of_the_guide_are_enough() {
     let admin = server.session("guide").await;
     admin.batch_execute("CREATE ROLE shop LOGIN; CREATE ROLE shop_member LOGIN").await.unwrap();
     admin.batch_execute(scripts.next().unwrap()).await.unwrap();
-    let owner = PostgresStorage::connect(&url.replace("test@", "shop@")).await.unwrap();
+    let owner = PostgresStorage::connect(&with_path(&url.replace("test@", "shop@"), "gristmill,public")).await.unwrap();
     admin.batch_execute(scripts.next().unwrap()).await.unwrap();
     let member = PostgresStorage::connect(&url.replace("test@", "shop_member@")).await.unwrap();
     save(&member, "guide").await.unwrap();
