@@ -25,8 +25,31 @@ const DELIVERY_TIME: Duration = Duration::from_millis(100);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// The least time between two wakes of a grain that the application asks for. The calls of a busy service then share
+/// their commits. Those of single calls would compete with the service's own, and halve its throughput.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Wakes the target of a call that the application's own transaction has committed.
+pub(crate) fn wake_on_request(cluster: &ClusterContext, grain: &ClusterIdentity) {
+    let node = cluster.original_node();
+    if !node.wakes.request(grain) {
+        return;
+    }
+    let cluster = cluster.clone();
+    let grain = grain.clone();
+    spawn_boxed_on(&node.runtime, async move {
+        loop {
+            wake_receiver(&cluster, grain.clone(), Due::default()).await;
+            sleep(REQUEST_INTERVAL).await;
+            if !cluster.original_node().wakes.take_request(&grain) {
+                return;
+            }
+        }
+    });
+}
+
 /// Wakes the target of durable calls that have just been committed.
-pub(crate) async fn wake_receiver(cluster: &ClusterContext, grain: ClusterIdentity, due: Due) {
+pub(super) async fn wake_receiver(cluster: &ClusterContext, grain: ClusterIdentity, due: Due) {
     if is_cached(cluster, &grain) {
         return wake(cluster.clone(), grain, &due).await;
     }

@@ -3,15 +3,14 @@
 use std::fmt;
 use std::sync::Arc;
 
-use gristmill_core::transaction::{Due, StoredCall, StoredTrace, encoded, scoped_key};
+use gristmill_core::transaction::{StoredCall, StoredTrace, encoded, scoped_key};
 
 use super::outgoing::{Captured, OutgoingCall};
 use crate::call::trace::w3c;
 use crate::call::{ErrorCode, GrainError};
 use crate::grain::local;
-use crate::persistence::wakes::wake_receiver;
+use crate::persistence::wakes::wake_on_request;
 use crate::request::GrainRef;
-use crate::runtime::tasks::spawn_boxed_on;
 
 /// A durable call that your own PostgreSQL transaction sends, with `SELECT gristmill_send_encoded($1)`.
 ///
@@ -82,15 +81,12 @@ impl EncodedCall {
     }
 
     /// Asks the target to read its inbox now. Call this after the commit, so that the call begins within milliseconds
-    /// instead of within a second.
+    /// instead of within a second. A node wakes one grain at most every 50 ms, so that frequent calls share commits.
     ///
     /// It returns at once, and is only a hint: a committed call is delivered without it. Before the commit or after a
     /// rollback, it only activates the target.
     pub fn wake_target(&self) {
-        let cluster = self.target.cluster().clone();
-        let grain = self.target.identity().clone();
-        let wake = async move { wake_receiver(&cluster, grain, Due::default()).await };
-        spawn_boxed_on(&self.target.cluster().original_node().runtime, wake);
+        wake_on_request(self.target.cluster(), self.target.identity());
     }
 
     fn from_captured(mut captured: Captured) -> Result<Self, GrainError> {

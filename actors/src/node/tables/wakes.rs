@@ -25,6 +25,8 @@ struct WakesState {
     lanes: BTreeMap<WakeLane, VecDeque<WakeTarget>>,
     /// The wakes that are queued, and without their message those that are in flight. Each of those has an activation.
     pending: HashMap<WakeTarget, Option<Due>>,
+    /// The grains that the application has just woken, and whether it has asked for another wake since.
+    requested: HashMap<ClusterIdentity, bool>,
 }
 
 /// The wakes that wait behind each other.
@@ -56,7 +58,7 @@ pub(crate) enum Pushed {
 impl Wakes {
     /// Queues a wake, unless its target has one.
     pub(crate) fn push(&self, lane: &WakeLane, target: &WakeTarget, mut due: Due) -> Pushed {
-        let WakesState { lanes, pending } = &mut *lock(&self.0);
+        let WakesState { lanes, pending, .. } = &mut *lock(&self.0);
         match pending.get_mut(target) {
             Some(Some(queued)) => {
                 // Only a scan finds the calls of both.
@@ -80,7 +82,7 @@ impl Wakes {
 
     /// Takes the next wake, which is in flight until it is [finished](Self::finish). `None` removes the lane.
     pub(crate) fn pop(&self, lane: &WakeLane) -> Option<(WakeTarget, Due)> {
-        let WakesState { lanes, pending } = &mut *lock(&self.0);
+        let WakesState { lanes, pending, .. } = &mut *lock(&self.0);
         while let Some(target) = lanes.get_mut(lane)?.pop_front() {
             if let Some(due) = pending.get_mut(&target).and_then(Option::take) {
                 return Some((target, due));
@@ -101,6 +103,30 @@ impl Wakes {
         if pending.is_empty() {
             pending.shrink_to(MAX_QUEUED / 64);
         }
+    }
+
+    /// Notes that the application asks for a wake. Returns `true` if the caller has to send it, and the further ones.
+    pub(crate) fn request(&self, grain: &ClusterIdentity) -> bool {
+        let requested = &mut lock(&self.0).requested;
+        if let Some(is_requested_again) = requested.get_mut(grain) {
+            *is_requested_again = true;
+            return false;
+        }
+        requested.insert(grain.clone(), false);
+        true
+    }
+
+    /// Returns whether another wake was [requested](Self::request). If not, the next request is the first again.
+    pub(crate) fn take_request(&self, grain: &ClusterIdentity) -> bool {
+        let requested = &mut lock(&self.0).requested;
+        if requested.get_mut(grain).is_some_and(std::mem::take) {
+            return true;
+        }
+        requested.remove(grain);
+        if requested.is_empty() {
+            requested.shrink_to(MAX_QUEUED / 64);
+        }
+        false
     }
 }
 

@@ -1,5 +1,7 @@
 //! Durable calls that the application sends in its own transaction, without a database. `data/sending.rs` has the SQL.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use gristmill::calls::MetadataKey;
@@ -7,6 +9,7 @@ use gristmill::durable::{DurableCallStatus, EncodedCall, Job, JobLimit};
 use gristmill::{ErrorCode, GrainClient as _, GrainError, Kind, Turn, View};
 use gristmill_core::transaction::StoredCall;
 use gristmill_testkit::TestCluster;
+use gristmill_testkit::storage::StorageOperation;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -109,6 +112,27 @@ async fn call_begins_within_a_second() {
 async fn woken_call_does_not_wait_for_the_sweeper() {
     let latency = longest_latency(true).await;
     assert!(latency < SECOND / 20, "{latency:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn frequent_wakes_are_combined_and_miss_no_call() {
+    let (cluster, diary) = start(Kind::of::<Diary>()).await;
+    let commits = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&commits);
+    cluster.storage().before(move |operation| {
+        counter.fetch_add(usize::from(matches!(operation, StorageOperation::Commit(_))), Ordering::Relaxed);
+        async { Ok(()) }
+    });
+    let call = EncodedCall::new(diary.write(String::new())).unwrap();
+    for _ in 0..500 {
+        sleep(SECOND / 500).await;
+        cluster.send_encoded(&call).await;
+        call.wake_target();
+    }
+    sleep(SECOND / 15).await;
+    assert_eq!(diary.entries().await.unwrap().len(), 500);
+    let commits = commits.load(Ordering::Relaxed);
+    assert!(commits < 200, "{commits}");
 }
 
 #[tokio::test(start_paused = true)]

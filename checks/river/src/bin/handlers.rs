@@ -24,7 +24,7 @@ use tokio::time::sleep;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const WORKERS: u32 = 2_000;
+const WORKERS: usize = 2_000;
 const CONNECTIONS: u32 = 16;
 const TIMED_ORDERS: i64 = 30;
 const SYSTEMS: [System; 3] = [System::River, System::Gristmill { wakes: true }, System::Gristmill { wakes: false }];
@@ -128,7 +128,7 @@ async fn start(server: &Server, system: System) -> (Handler, Running) {
             let mut workers = Workers::new();
             workers.add_fn(confirm).unwrap();
             let builder = Client::builder(own_pool).workers(workers);
-            let client = builder.queue("default", QueueConfig::new(WORKERS as usize)).build().unwrap();
+            let client = builder.queue("default", QueueConfig::new(WORKERS)).build().unwrap();
             let running = Running::River(client.start().unwrap());
             (Queue::River(client), running)
         }
