@@ -26,7 +26,7 @@ const DELIVERY_TIME: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The least time between two wakes of a grain that the application asks for. The calls of a busy service then share
-/// their commits. Those of single calls would compete with the service's own, and halve its throughput.
+/// their commits. One commit for each call would halve the service's throughput.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Wakes the target of a call that the application's own transaction has committed.

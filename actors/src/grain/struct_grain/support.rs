@@ -207,13 +207,18 @@ pub fn arguments<A, T, E, G>(call: &Call<'_>, of: &Signature<A, T, E>, grain: &T
 /// # Errors
 /// Describes the argument that is unknown, missing, or has another type.
 pub fn check_arguments<A, T, E>(call: &Call<'_>, of: &Signature<A, T, E>) -> Result<(), String> {
-    (of.codec.decode)(of.codec.names, &call.envelope().data).map(drop)
+    (of.codec.decode)(of.codec.names, json_arguments(call)).map(drop)
+}
+
+/// Any other message that `Definition::find` accepts has no arguments.
+fn json_arguments<'a>(call: &'a Call<'_>) -> &'a [u8] {
+    let data = &call.envelope().data;
+    if json::is_object(data) { data } else { b"{}" }
 }
 
 fn decode_arguments<A>(call: &Call<'_>, of: &ArgumentCodec<A>, scope: &Scope) -> Result<A, GrainError> {
     let data = &call.envelope().data;
-    // Any other message that `Definition::find` accepts has no arguments.
-    let values = match (of.decode)(of.names, if json::is_object(data) { data } else { b"{}" }) {
+    let values = match (of.decode)(of.names, json_arguments(call)) {
         Ok(values) => values,
         Err(problem) => return Err(invalid_arguments(call, scope, problem)),
     };

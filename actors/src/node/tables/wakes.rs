@@ -106,14 +106,14 @@ impl Wakes {
     }
 
     /// Notes that the application asks for a wake. Returns `true` if the caller has to send it, and the further ones.
+    /// Beyond [`MAX_QUEUED`] grains, that is left to the sweeper.
     pub(crate) fn request(&self, grain: &ClusterIdentity) -> bool {
         let requested = &mut lock(&self.0).requested;
         if let Some(is_requested_again) = requested.get_mut(grain) {
             *is_requested_again = true;
             return false;
         }
-        requested.insert(grain.clone(), false);
-        true
+        requested.len() < MAX_QUEUED && requested.insert(grain.clone(), false).is_none()
     }
 
     /// Returns whether another wake was [requested](Self::request). If not, the next request is the first again.
@@ -160,6 +160,13 @@ mod tests {
         (0..=MAX_QUEUED).for_each(|grain| drop(push(&wakes, grain)));
         assert_eq!(from_fn(|| wakes.pop(&LANE)).count(), MAX_QUEUED);
         assert_eq!(push(&wakes, MAX_QUEUED), Pushed::NewLane);
+    }
+
+    #[test]
+    fn requests_are_limited() {
+        let wakes = Wakes::default();
+        let request = |grain: &usize| wakes.request(&ClusterIdentity::new("account", grain.to_string()));
+        assert_eq!((0..2 * MAX_QUEUED).filter(request).count(), MAX_QUEUED);
     }
 
     #[test]

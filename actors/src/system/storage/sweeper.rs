@@ -27,8 +27,8 @@ use crate::runtime::environment::{random, random_range};
 use crate::runtime::sync::lock;
 use crate::telemetry::CountedCalls;
 
-/// The interval between two rounds is random, so that members do not poll at the same time. It leaves a call that a
-/// round finds time to begin within a second of its commit.
+/// The interval between two rounds is random, so that members do not poll at the same time. It is below a second,
+/// so that a call can begin within a second of its commit.
 const ROUND_INTERVAL: RangeInclusive<Duration> = Duration::from_millis(850)..=Duration::from_millis(900);
 
 /// Sweeps for as long as the node runs. Returns if the storage backend does not support transactions.

@@ -54,6 +54,15 @@ impl Diary {
     async fn write_later(job: &Job<Self>, text: String) {
         job.update("write", move |diary, _| diary.entries.push(text)).await;
     }
+
+    async fn sign(job: &Job<Self>) {
+        job.update("sign", |diary, _| diary.entries.push("signed".into())).await;
+    }
+}
+
+#[gristmill::grain(kind = "diary")]
+trait FormerDiary {
+    async fn sign(&mut self) -> Result<(), GrainError>;
 }
 
 #[gristmill::grain]
@@ -150,6 +159,15 @@ async fn same_bytes_are_two_calls_unless_they_have_a_key() {
     assert!(!cluster.send_encoded(&first).await);
 }
 
+/// Like one from SQL, it has no label. But its message is not JSON.
+#[tokio::test(start_paused = true)]
+async fn call_of_a_former_trait_starts_a_job() {
+    let (cluster, diary) = start(Kind::of::<Diary>()).await;
+    let former = FormerDiaryClient::from_grain(diary.as_ref().clone());
+    cluster.send_encoded(&EncodedCall::new(former.sign()).unwrap()).await;
+    has(&diary, &["signed"]).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn key_expires_and_ends_with_its_grain() {
     let (cluster, diary) = start(Kind::of::<Diary>()).await;
@@ -157,9 +175,14 @@ async fn key_expires_and_ends_with_its_grain() {
     assert!(cluster.send_encoded(&call).await);
     has(&diary, &["x"]).await;
 
-    cluster.jump(Duration::from_hours(25));
+    cluster.jump(Duration::from_hours(23));
+    sleep(600 * SECOND).await;
+    assert!(!cluster.send_encoded(&call).await);
+
+    cluster.jump(Duration::from_hours(2));
     becomes(async || cluster.send_encoded(&call).await, true).await;
     has(&diary, &["x", "x"]).await;
+    assert!(!cluster.send_encoded(&call).await);
 
     diary.as_ref().delete().await.unwrap();
     assert!(cluster.send_encoded(&call).await);

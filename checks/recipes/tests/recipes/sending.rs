@@ -90,6 +90,21 @@ async fn psql_sends_calls_and_creates_the_trigger() {
 }
 
 #[tokio::test]
+async fn trigger_and_grants_work_with_a_schema() {
+    let setup = format!("{ORDERS}; CREATE SCHEMA gristmill; CREATE ROLE clerk; GRANT INSERT ON orders TO clerk");
+    let Some(database) = Database::create("own_schema", &setup).await else { return };
+    let (_member, _) = start(&format!("{}?options=-csearch_path%3Dgristmill,public", database.url)).await.unwrap();
+    let adapted = |listing: &str| listing.replace("public", "gristmill").replace("backoffice", "clerk");
+
+    database.run(&adapted(text!("guide/sending/from-sql-2.sql"))).await;
+    database.run("SET ROLE clerk; INSERT INTO orders VALUES (400, 'acme'); RESET ROLE").await;
+    database.run(&adapted(text!("guide/sending/privileges-1.sql"))).await;
+    database.run(r#"SET ROLE clerk; SELECT gristmill.gristmill_send('mailer', 'main', 'confirm', '{"order": 401}')"#).await;
+    database.run("RESET ROLE; SET search_path = gristmill").await;
+    assert_eq!(mails(&database, 400..500).await, [400, 401]);
+}
+
+#[tokio::test]
 async fn role_sends_only_what_it_is_granted() {
     let Some(database) = Database::create("roles", "CREATE ROLE backoffice; CREATE ROLE storefront").await else {
         return;

@@ -34,7 +34,7 @@ impl JobHost {
             let problem = format!("`{}` is a job, which cannot be called directly: a turn has to send it", method.name);
             return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
         };
-        // Only the function `gristmill_send` gives a job no label, by which an equal call cancels it.
+        // An equal call cancels a job by its label. A call from SQL or from a trait's client has none.
         if call.label().is_empty() {
             self.check_arguments(method, message)?;
             let label = hash_by_value(&call).to_vec().into();
@@ -48,8 +48,8 @@ impl JobHost {
         Reply::empty()
     }
 
-    /// No compiler has checked a call from SQL. As a failing job, a malformed one would take the room of others in its
-    /// queue, so it stays a failing call.
+    /// No compiler has checked a call from SQL. A malformed job would occupy a place in its queue, so the call fails
+    /// before the job starts.
     fn check_arguments(&self, method: &Method, message: &Call<'_>) -> Result<(), GrainError> {
         let Activation { definition, context, .. } = &*self.activation;
         let checked = definition.check_job.map_or(Ok(()), |check| check(method.id, message));

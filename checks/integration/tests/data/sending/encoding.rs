@@ -119,7 +119,7 @@ async fn job_from_sql_is_queued_and_cancelled_like_any_other() {
     let Some(shop) = Shop::start("sent_jobs").await else { return };
     let journal = shop.journal("main");
     shop.run(
-        r#"SELECT gristmill_send('journal', 'main', 'append_later', '{ "number" : 1 }', queue => 'paused');
+        r#"SELECT gristmill_send('journal', 'main', 'append_later', E' \n{ "number" : 1 }', queue => 'paused');
         SELECT gristmill_send('journal', 'main', 'append_later', '{"number": 2}', queue => 'paused');
         SELECT gristmill_send('journal', 'main', 'append_later', '{"number": 3}');"#,
     )

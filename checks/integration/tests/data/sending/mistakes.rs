@@ -127,8 +127,8 @@ async fn what_only_a_member_finds_is_listed_and_blocks_nothing() {
         ("jornal/main append", DurableCallStatus::Waiting, ""),
         ("journal/main append", DurableCallStatus::Refused, "only a job has a queue"),
         ("journal/main append_later", DurableCallStatus::Failing, "nummer"),
-        ("journal/main set_text", DurableCallStatus::Failing, "text"),
-        ("journal/main unknown", DurableCallStatus::Failing, "unknown"),
+        ("journal/main set_text", DurableCallStatus::Failing, "cannot decode the call `set_text`"),
+        ("journal/main unknown", DurableCallStatus::Failing, "do not know the call `unknown`"),
         ("numbered/one touch", DurableCallStatus::Waiting, ""),
     ];
     let calls = Wait::up_to(TIMEOUT)

@@ -60,7 +60,7 @@ async fn functions_follow_their_tables_to_another_schema() {
 }
 
 #[tokio::test]
-async fn member_starts_without_the_functions() {
+async fn storage_connects_without_the_functions() {
     let Some(server) = Server::shared().await else { return };
     let url = server.create("sent_limited", "").await;
     let session = server.session("sent_limited").await;

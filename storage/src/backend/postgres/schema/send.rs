@@ -3,6 +3,7 @@
 //! They append the row that a turn would have appended, so members of every version with its format deliver it. Their
 //! names and parameters are public API, and are never numbered or overloaded. They run with the caller's privileges,
 //! because a durable call skips interceptors. A member only creates missing ones, and so never replaces a later one.
+//! A version that changes a function has to mark it with `COMMENT ON FUNCTION`, and to replace only unmarked ones.
 
 use std::sync::Arc;
 

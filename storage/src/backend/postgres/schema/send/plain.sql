@@ -7,7 +7,8 @@ DECLARE
     kind_bytes bytea := convert_to(kind, 'UTF8');
     name_bytes bytea := convert_to(name, 'UTF8');
     method_bytes bytea := convert_to(method, 'UTF8');
-    message bytea := convert_to(arguments::text, 'UTF8');
+    -- A member recognizes JSON by its first byte.
+    message bytea := convert_to(ltrim(arguments::text, ' ' || chr(9) || chr(10) || chr(13)), 'UTF8');
     queue_bytes bytea := convert_to(queue, 'UTF8');
     -- The key is cut where its length still fits the header, and is still rejected.
     key_bytes bytea := COALESCE(method_bytes || zero || substr(convert_to(unique_key, 'UTF8'), 1, 1024), '');
