@@ -60,7 +60,7 @@ pub mod write_behind;
 
 pub use self::batch::atomic_keys::{AtomicKeys, derived_key};
 pub use self::batch::hook::Hook;
-pub use self::batch::idempotency::{IdempotencyKey, MAX_KEY_BYTES};
+pub use self::batch::idempotency::IdempotencyKey;
 pub use self::batch::key_scope::scoped_key;
 pub use self::batch::pipeline::{MAX_BYTES, MAX_ROWS, MAX_TURNS};
 pub use self::batch::turn::{Limit, MAX_CALLS, MAX_CHANGES, Outgoing, Transaction};
@@ -79,7 +79,8 @@ pub use self::snapshot::Snapshot;
 pub use self::stored::canonical::{encode_canonical, into_canonical, sort_maps};
 pub use self::stored::commit::{Appended, NewData, NewState, Order, Record, RowChange, Rows, StateChange, Write};
 pub use self::stored::format::{
-    Due, DueCall, OriginalHashes, STORED_TOPIC_KIND, StoredAnswer, StoredCall, StoredJob, StoredTrace, Successor,
+    Due, DueCall, MAX_KEY_BYTES, OriginalHashes, STORED_TOPIC_KIND, StoredAnswer, StoredCall, StoredJob, StoredTrace,
+    Successor,
 };
 pub use self::stored::index_scan::IndexScan;
 pub use self::stored::{encoded, keys, subscription};

@@ -353,6 +353,25 @@ fn sweeper_tick_is_bounded_and_starves_nobody() {
 }
 
 #[test]
+fn inboxes_that_never_drain_delay_no_other_kind() {
+    let row = |kind, number: usize| {
+        let grain = ClusterIdentity::new(kind, alloc::format!("{number:04}"));
+        (Table::Inbox.key_in(0, &grain, &[&[1; 8]]), encoded(&call("any", 1)))
+    };
+    let sizes = [("a", 1), ("b", 2_000), ("c", 1), ("d", 700), ("e", 1)];
+    let rows: Rows = sizes.iter().flat_map(|(kind, size)| (0..*size).map(|number| row(*kind, number))).collect();
+    let mut sweeper = Sweeper::new(Sweep::Inboxes, 0);
+    let mut all = alloc::collections::BTreeSet::new();
+    for _ in 0..10 {
+        let (read, woken) = tick(&mut sweeper, &rows);
+        assert!(read <= 640, "{read} rows");
+        assert!(["a", "c", "e"].iter().all(|kind| woken.iter().any(|grain| grain.kind == *kind)));
+        all.extend(woken.into_iter().map(|grain| (grain.kind, grain.identity)));
+    }
+    assert_eq!(all.len(), rows.len());
+}
+
+#[test]
 fn sweeper_leaves_a_recent_call_only_to_its_sender() {
     let is_woken = |sender, sent| {
         let rows = [(inbox_key(0), encoded(&StoredCall { sender, ..call("alice", sent) }))];

@@ -1,6 +1,6 @@
 //! The recipes of the book, on PostgreSQL. Each test includes the listings of its page: see `build.rs`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a test fails by panicking
-#![allow(unreachable_pub, missing_debug_implementations)] // the listings are parts of a user's program
+#![allow(unreachable_pub, missing_debug_implementations, clippy::unit_arg)] // the listings are parts of a user's program
 
 /// Includes a Rust listing.
 macro_rules! listing {

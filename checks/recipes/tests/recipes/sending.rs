@@ -99,7 +99,9 @@ async fn trigger_and_grants_work_with_a_schema() {
     database.run(&adapted(text!("guide/sending/from-sql-2.sql"))).await;
     database.run("SET ROLE clerk; INSERT INTO orders VALUES (400, 'acme'); RESET ROLE").await;
     database.run(&adapted(text!("guide/sending/privileges-1.sql"))).await;
-    database.run(r#"SET ROLE clerk; SELECT gristmill.gristmill_send('mailer', 'main', 'confirm', '{"order": 401}')"#).await;
+    database
+        .run(r#"SET ROLE clerk; SELECT gristmill.gristmill_send('mailer', 'main', 'confirm', '{"order": 401}')"#)
+        .await;
     database.run("RESET ROLE; SET search_path = gristmill").await;
     assert_eq!(mails(&database, 400..500).await, [400, 401]);
 }

@@ -19,11 +19,8 @@ use prost::Message as _;
 use super::key_filter::KeyFilter;
 use crate::transaction::outcome::{Rejection, TurnOutcome, Verdict};
 use crate::transaction::stored::commit::Rows;
-use crate::transaction::stored::format::{OriginalHashes, REVOKED, StoredAnswer, encoded, hash_128};
+use crate::transaction::stored::format::{MAX_KEY_BYTES, OriginalHashes, REVOKED, StoredAnswer, encoded, hash_128};
 use crate::transaction::stored::keys::{self, Table};
-
-/// The maximum length of a key plus its method. A much longer row key would not fit into a PostgreSQL index.
-pub const MAX_KEY_BYTES: usize = 1_000;
 
 /// An idempotency key, with the hash of its call's message.
 #[derive(Debug, Clone, PartialEq, Eq)]

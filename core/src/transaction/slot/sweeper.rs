@@ -3,7 +3,8 @@
 //! A sweeper modifies no calls, so it is harmless if two members sweep one slot. Each sweeper performs one [`Sweep`],
 //! and its work per tick is bounded regardless of the backlog:
 //!
-//! - [`Sweep::Inboxes`] moves a cursor through the inboxes.
+//! - [`Sweep::Inboxes`] moves a cursor through the inboxes of each kind, so that the backlog of one kind does not
+//!   delay the others. The inboxes of a misspelled kind never drain.
 //! - [`Sweep::Schedule`] moves a cursor through the overdue `D` rows. A second cursor reads each `D` row once when it
 //!   becomes due, so that a backlog does not delay newly due calls. The first cursor adapts its speed to the rate
 //!   at which the calls are handled.
@@ -11,15 +12,16 @@
 //! The cursors through the inboxes and the overdue rows wrap around. While the backend has an old snapshot, they start
 //! from what the sweeper's [`SlotTracker`] remembers.
 //!
-//! So a call without a wake is found within about a second. A backlog adds up to a second for every 2,000 grains
-//! with pending calls, and for each page of overdue `D` rows in the slot, which grows from 128 to 4,096 rows. An old
-//! snapshot can delay fallbacks, and scheduled calls that were stored after their due time.
+//! So a call without a wake is found within about a second. A backlog adds up to a second for every 2,000 grains of its
+//! kind with pending calls. It also does for each page of overdue `D` rows in the slot, which grows from 128 to 4,096
+//! rows. An old snapshot can delay fallbacks, and scheduled calls that were stored after their due time.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::convert::Infallible;
+use core::mem::take;
 use core::ops::Range;
 use core::time::Duration;
 
@@ -36,8 +38,14 @@ use crate::transaction::stored::index_scan::IndexScan;
 use crate::transaction::stored::keys::{self, Table};
 use crate::wall_time;
 
-/// The number of inboxes, and of overdue rows, that a tick visits.
+/// The number of overdue rows that a tick visits. After this many inboxes of one kind, it continues with the next kind.
 const PAGE: usize = 128;
+
+/// The number of inboxes of all kinds that a tick visits.
+const MAX_VISITED: usize = 5 * PAGE;
+
+/// A scan counts as at least this many of them, because each long inbox needs a scan of its own.
+const MIN_COST_OF_SCAN: usize = 4;
 
 /// The page of overdue rows grows up to this size while their grains keep up.
 const MAX_OVERDUE_PAGE: usize = 4_096;
@@ -107,6 +115,7 @@ pub struct Sweeper {
     step: SweepStep,
     /// Where the next tick continues among the inboxes.
     inboxes: Option<Bytes>,
+    kinds: KindCursors,
     /// The overdue row after whose grain the next tick continues.
     overdue: Option<Bytes>,
     /// The number of overdue rows that the next tick reads.
@@ -118,6 +127,16 @@ pub struct Sweeper {
     orphans: Vec<(Bytes, RowChange)>,
     /// `Some` while the backend has an old snapshot.
     tracker: Option<Box<SlotTracker>>,
+}
+
+/// Where the kinds continue that have had their share of a lap through the slot. Each is known by its key prefix.
+#[derive(Debug, Default)]
+struct KindCursors {
+    for_this_lap: BTreeMap<Bytes, Bytes>,
+    for_next_lap: BTreeMap<Bytes, Bytes>,
+    /// The kind of the last inbox, and how many of them this lap has visited.
+    current: Bytes,
+    visited: usize,
 }
 
 #[derive(Debug)]
@@ -144,6 +163,7 @@ impl Sweeper {
             slot,
             step: SweepStep::Idle,
             inboxes: None,
+            kinds: KindCursors::default(),
             overdue: None,
             overdue_page: PAGE,
             seen: Table::Due.of_slot(slot).start,
@@ -204,16 +224,31 @@ impl Sweeper {
 
     fn inboxes_scanned(&mut self, rows: Rows, limit: usize, visited: usize, now: u64, out: &mut SlotOut) {
         let is_last = rows.len() < limit;
-        let grains = self.wake_inboxes(rows, now, out).max(1);
-        if !is_last && visited + grains < PAGE {
-            self.scan_inboxes((2 * grains).min(PAGE), visited + grains, out);
-            return;
-        }
+        let grains = self.wake_inboxes(rows, now, out);
         if is_last {
-            self.inboxes = None;
-            if let Some(tracker) = &mut self.tracker {
-                tracker.end_pass();
-            }
+            return self.end_lap();
+        }
+        let mut limit = if grains == 0 { FIRST_INBOX_PAGE } else { (2 * grains).min(PAGE) };
+        if self.kinds.visited >= PAGE
+            && self.inboxes.as_ref().is_some_and(|cursor| cursor.starts_with(&self.kinds.current))
+            && let Some(cursor) = self.inboxes.replace(keys::behind(&self.kinds.current))
+        {
+            self.kinds.for_next_lap.insert(take(&mut self.kinds.current), cursor);
+            self.kinds.visited = 0;
+            limit = FIRST_INBOX_PAGE;
+        }
+        let visited = visited + grains.max(MIN_COST_OF_SCAN);
+        if visited < MAX_VISITED {
+            self.scan_inboxes(limit, visited, out);
+        }
+    }
+
+    /// A pass over the slot ends with a lap in which every kind has reached its end.
+    fn end_lap(&mut self) {
+        self.inboxes = None;
+        self.kinds = KindCursors { for_this_lap: take(&mut self.kinds.for_next_lap), ..KindCursors::default() };
+        if let Some(tracker) = self.tracker.as_mut().filter(|_| self.kinds.for_this_lap.is_empty()) {
+            tracker.end_pass();
         }
     }
 
@@ -269,6 +304,7 @@ impl Sweeper {
         let Range { start, end } = Table::Inbox.of_slot(self.slot);
         if let Some(tracker) = &mut self.tracker
             && self.inboxes.is_none()
+            && self.kinds.for_this_lap.is_empty()
         {
             tracker.begin_pass();
         }
@@ -298,7 +334,7 @@ impl Sweeper {
             out.effect(Request::Scan(vec![self.seen.clone()..end.clone()], NEW_PAGE));
             self.step = SweepStep::New { end, pages };
         } else if !self.orphans.is_empty() {
-            out.effect(Request::Commit(Write::of_rows(core::mem::take(&mut self.orphans))));
+            out.effect(Request::Commit(Write::of_rows(take(&mut self.orphans))));
         }
     }
 
@@ -314,7 +350,18 @@ impl Sweeper {
                 self.inboxes = Some(keys::after(&key));
                 continue;
             };
+            let kind = keys::kind_prefix(&key, &grain);
+            if kind != self.kinds.current {
+                let cursor = self.kinds.for_this_lap.remove(&kind);
+                self.kinds.current = kind;
+                self.kinds.visited = 0;
+                if let Some(cursor) = cursor.filter(|cursor| key < cursor) {
+                    self.inboxes = Some(cursor);
+                    continue;
+                }
+            }
             self.inboxes = key.get(..key.len() - rest.len()).map(keys::behind);
+            self.kinds.visited += 1;
             grains += 1;
             if let Some(tracker) = &mut self.tracker {
                 tracker.found(&key);

@@ -19,9 +19,8 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::commit::RowChange;
-use super::format::{StoredAnswer, StoredCall, encoded};
+use super::format::{MAX_KEY_BYTES, StoredAnswer, StoredCall, encoded};
 use super::keys::Table;
-use crate::transaction::batch::idempotency::MAX_KEY_BYTES;
 
 /// The reserved method of the `A` rows that hold the keys of such calls.
 pub const SENT: &str = "gristmill/sent";

@@ -12,6 +12,9 @@ use sha2::{Digest as _, Sha256};
 
 use super::topic_backlog::TopicBacklog;
 
+/// The maximum length of an idempotency key plus its method. A much longer one would not fit into a PostgreSQL index.
+pub const MAX_KEY_BYTES: usize = 1_000;
+
 /// The name of a job's [`Message`](crate::transaction::job::Message), and the method of the wake-up.
 pub const JOB: &str = "+job";
 

@@ -231,6 +231,11 @@ pub fn parse(key: &[u8]) -> Option<(ClusterIdentity, &[u8])> {
     split_grain(key.get(2..)?)
 }
 
+/// The start of a key that all grains of its kind share in its table and slot. [`parse`] has returned `grain` for it.
+pub(crate) fn kind_prefix(key: &Bytes, grain: &ClusterIdentity) -> Bytes {
+    key.slice(..key.len().min(2 + grain.kind.len() + 1))
+}
+
 /// The grain of a row, and what the row holds. `None` for a `D` row, an index entry or an invalid key.
 #[must_use]
 pub fn classify(key: &[u8]) -> Option<(ClusterIdentity, RowKind<'_>)> {

@@ -111,6 +111,15 @@ impl JobHost {
     }
 }
 
+/// Whether the `job_limit` method can decode the name of a queue. Its panic is reported when a round runs it.
+pub(super) fn check_queue_name(activation: &Activation, queue: Option<&str>) -> Result<(), String> {
+    let Some(method) = activation.definition.job_limit.filter(|_| queue.is_some()) else { return Ok(()) };
+    let snapshot = activation.driver.pipeline.latest_snapshot();
+    let Some((current, view)) = Current::of(snapshot.as_ref()).ok().zip(activation.view.get()) else { return Ok(()) };
+    let invocation = LimitInvocation { state: &*current.state, queue, view: &**view, services: &*activation.services };
+    catch_unwind(AssertUnwindSafe(|| method(invocation))).map_or(Ok(()), |limit| limit.map(drop))
+}
+
 /// Runs the method of the program, if it has one. A failure is reported, and pauses the jobs that it concerns.
 fn limit(activation: &Activation, state: &AnyState, queue: Option<&str>) -> Option<Limit> {
     let Some(method) = activation.definition.job_limit else { return Some(Limit::NONE) };

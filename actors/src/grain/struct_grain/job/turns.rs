@@ -14,6 +14,7 @@ use smol_str::SmolStr;
 use super::attempt::journal_is_full;
 use super::divergence::DivergingJob;
 use super::host::JobHost;
+use super::rounds::check_queue_name;
 use crate::call::other_codes::RESOURCE_EXHAUSTED;
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply, Reserved};
 use crate::grain::struct_grain::client::untyped::hash_by_value;
@@ -36,7 +37,7 @@ impl JobHost {
         };
         // An equal call cancels a job by its label. A call from SQL or from a trait's client has none.
         if call.label().is_empty() {
-            self.check_arguments(method, message)?;
+            self.check_arguments(method, message, call.queue())?;
             let label = hash_by_value(&call).to_vec().into();
             call.job.get_or_insert_default().label = label;
         }
@@ -50,9 +51,10 @@ impl JobHost {
 
     /// No compiler has checked a call from SQL. A malformed job would occupy a place in its queue, so the call fails
     /// before the job starts.
-    fn check_arguments(&self, method: &Method, message: &Call<'_>) -> Result<(), GrainError> {
+    fn check_arguments(&self, method: &Method, message: &Call<'_>, queue: Option<&str>) -> Result<(), GrainError> {
         let Activation { definition, context, .. } = &*self.activation;
         let checked = definition.check_job.map_or(Ok(()), |check| check(method.id, message));
+        let checked = checked.and_then(|()| check_queue_name(&self.activation, queue));
         let member = context.cluster().address().as_str();
         checked.map_err(|problem| GrainError::unknown_arguments(context.identity(), member, method.name, &problem))
     }

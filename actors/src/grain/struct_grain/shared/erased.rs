@@ -299,6 +299,8 @@ fn parse_name<N: json::Value + Sync>(text: &str) -> Result<AnyName, GrainError> 
 }
 
 fn invalid_name(text: &str, name_type: &str) -> GrainError {
-    let problem = format!("the name {text:?} is not a valid `{name_type}`: call through the client");
+    let problem = format!(
+        "the name {text:?} is not a valid `{name_type}`: call through the client, or write its JSON without spaces"
+    );
     GrainError::new(ErrorCode::InvalidArgument, problem)
 }

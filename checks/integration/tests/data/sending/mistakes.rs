@@ -16,7 +16,16 @@ struct Numbered;
 
 #[gristmill::grain(name_type = u32)]
 impl Numbered {
+    #[call(job_limit)]
+    fn limit(&self, queue: Option<u32>) -> gristmill::durable::JobLimit {
+        gristmill::durable::JobLimit::new().max_open(queue.map_or(10, |_| 1))
+    }
+
     fn touch(&mut self) {}
+
+    async fn work(job: &gristmill::durable::Job<Self>) {
+        job.update("touch", |grain, _| grain.touch()).await;
+    }
 }
 
 #[derive(Default, Clone)]
@@ -104,6 +113,7 @@ async fn what_only_a_member_finds_is_listed_and_blocks_nothing() {
         SELECT gristmill_send('journal', 'main', 'append_later', '{{"nummer": 2}}', queue => 'ordered');
         SELECT gristmill_send('jornal', 'main', 'append');
         SELECT gristmill_send('numbered', 'one', 'touch');
+        SELECT gristmill_send('numbered', '1', 'work', queue => 'one');
         SELECT gristmill_send('cache', 'main', 'touch');
         {}
         SELECT gristmill_send('journal', 'main', 'append_later', '{{"number": 4}}', queue => 'ordered');"#,
@@ -129,6 +139,7 @@ async fn what_only_a_member_finds_is_listed_and_blocks_nothing() {
         ("journal/main append_later", DurableCallStatus::Failing, "nummer"),
         ("journal/main set_text", DurableCallStatus::Failing, "cannot decode the call `set_text`"),
         ("journal/main unknown", DurableCallStatus::Failing, "do not know the call `unknown`"),
+        ("numbered/1 work", DurableCallStatus::Failing, "of a queue is not a valid"),
         ("numbered/one touch", DurableCallStatus::Waiting, ""),
     ];
     let calls = Wait::up_to(TIMEOUT)

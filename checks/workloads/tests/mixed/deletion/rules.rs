@@ -58,6 +58,10 @@ fn deletion_removes_all_rows(history: &History) -> Verdict {
                     || history.permits(
                         "Each topic removes the name shortly after the commit",
                         is_deferred_concurrently(history, key, commit.at)
+                    )
+                    || history.permits(
+                        "A call that commits during the deletion may count as a later one",
+                        kind == RowKind::Answer { method: "gristmill/sent" } && has_later_call(history, key, commit.at)
                     ),
                 "the deletion of {grain:?} at {:?} leaves a row: {kind:?}",
                 commit.at
@@ -65,6 +69,13 @@ fn deletion_removes_all_rows(history: &History) -> Verdict {
         }
     }
     Ok(())
+}
+
+/// Whether the call that was sent with this key has outlasted a deletion, which the rule for the inbox judges.
+fn has_later_call(history: &History, key: &[u8], deletion: Moment) -> bool {
+    let Some(key) = history.rows.iter().rfind(|row| row.key == key && row.written < deletion) else { return false };
+    let mut calls = history.rows.iter().filter(|row| row.written == key.written && row.key != key.key);
+    calls.any(|call| call.removed.is_none_or(|removed| removed > deletion))
 }
 
 /// Whether a topic has written a deferred message to this row after the deletion's scan, and it does not stay.
