@@ -10,6 +10,7 @@ pub(crate) mod by_identity;
 #[cfg(feature = "serde")]
 pub(crate) mod call_error;
 pub(crate) mod classification;
+pub(crate) mod demand;
 mod error;
 #[cfg(feature = "serde")]
 pub(crate) mod json;

@@ -2,8 +2,8 @@
 //!
 //! A grain is a virtual actor: a message to a [`ClusterIdentity`] activates it on the member that owns the identity. An
 //! activation handles one message at a time. It runs in a lightweight cell, which is *warm* while it has a task, and
-//! *cold* otherwise. [`gristmill_core::placement::deactivation`] has the phases and the causes of its end. Only after
-//! that end can the identity be activated again.
+//! *cold* otherwise. [`gristmill_core::placement::beginning`] has the phases of its start, and
+//! [`gristmill_core::placement::deactivation`] those of its end. Only after that can the identity be activated again.
 //!
 //! The rest of a node accesses a cell only through its [`ActivationHandle`](crate::call::ActivationHandle).
 //! [`Kind::actor`] hosts a ractor actor behind the same trait.
@@ -11,7 +11,7 @@
 //! # Where the features of an activation are
 //! | feature | rules in `core/src/` | driver |
 //! | --- | --- | --- |
-//! | hooks | none | `grain/struct_grain/host/changes/hooks.rs` |
+//! | hooks | `placement/beginning.rs` | `grain/struct_grain/host/changes/hooks.rs` |
 //! | typed timers | `timer.rs` | `grain/typed_timer.rs` |
 //! | presence | `stream/liveness.rs` | `grain/stream/readers.rs` |
 //! | singletons | `singleton.rs` | `system/placement/singletons.rs` |
@@ -19,6 +19,7 @@
 //! | memory budget | `placement/memory.rs` | `system/placement/budget.rs`, `grain/struct_grain/job/reclaim.rs` |
 //! | recurring calls | `work/recurrence.rs`, `transaction/series.rs` | `runtime/calendar.rs`, for local times |
 
+mod beginning;
 mod cell;
 mod deactivation;
 pub(crate) mod durable;
@@ -47,11 +48,11 @@ mod typed_timer;
 use std::fmt::Display;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::SystemTime;
 
 use futures_util::FutureExt as _;
+use gristmill_core::placement::beginning::Beginning;
 use gristmill_core::placement::deactivation::Ending;
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity};
 use gristmill_storage::{Sql, SqlRow, StorageError};
@@ -59,6 +60,7 @@ use smol_str::SmolStr;
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::Instant;
 
+use self::beginning::SharedBeginning;
 pub use self::hosted::{Answer, HostedCall};
 pub use self::kind::Kind;
 pub use self::settings::OnPanic;
@@ -76,7 +78,7 @@ use crate::runtime::sync::lock;
 use crate::runtime::tasks::panic_message;
 use crate::telemetry::statistics::{Begun, KindSlot, Registration, RunningWork};
 use crate::telemetry::unhandled::ErrorSource;
-use crate::telemetry::{observer, warn_throttled};
+use crate::telemetry::warn_throttled;
 pub use gristmill_core::placement::DeactivationReason;
 
 /// A virtual actor: its state is private to one activation, and it handles one message at a time.
@@ -125,22 +127,20 @@ pub struct GrainContext {
     pub(crate) epoch: ActivationEpoch,
     pub(crate) cluster: ClusterContext,
     since: Instant,
-    background: Arc<Mutex<Background>>,
+    shared: Arc<Shared>,
     /// Runs the grain's transactions. Created on first use of a [`State`](crate::State) or a [`Turn`](crate::Turn).
     driver: OnceLock<Arc<Driver>>,
-    /// [`ACTIVATING`], [`STOP_DEFERRED`] or [`ACTIVE`].
-    phase: AtomicU8,
     counters: KindSlot,
 }
 
-/// The activation has not completed yet.
-const ACTIVATING: u8 = 0;
-/// `stop` was called during activation. The grain handles one message first.
-const STOP_DEFERRED: u8 = 1;
-/// `stop` takes effect immediately.
-const ACTIVE: u8 = 2;
+/// What all contexts of an activation share.
+#[derive(Debug, Default)]
+struct Shared {
+    beginning: SharedBeginning,
+    background: Mutex<Background>,
+}
 
-/// What all contexts of an activation share: its [spawned](GrainContext::spawn) tasks, and its part in a move.
+/// The [spawned](GrainContext::spawn) tasks of an activation, and its part in a move.
 #[derive(Debug, Default)]
 struct Background {
     tasks: Option<Box<TaskSets>>,
@@ -174,9 +174,8 @@ impl GrainContext {
             epoch,
             cluster,
             since: Instant::now(),
-            background: Arc::default(),
+            shared: Arc::default(),
             driver: OnceLock::new(),
-            phase: AtomicU8::new(ACTIVATING),
         }
     }
 
@@ -301,7 +300,7 @@ impl GrainContext {
         let node = self.cluster.original_node();
         loop {
             tokio::time::sleep(node.config.timing.sweep).await;
-            if lock(&self.background).ended || node.departure.has_stopped_serving() || self.has_tasks() {
+            if lock(&self.shared.background).ended || node.departure.has_stopped_serving() || self.has_tasks() {
                 return;
             }
             node.telemetry.statistics.unhandled.prolong(&self.identity.kind, "");
@@ -309,7 +308,7 @@ impl GrainContext {
     }
 
     fn spawn_unboxed(&self, work: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
-        let mut background = lock(&self.background);
+        let mut background = lock(&self.shared.background);
         let runtime = &self.cluster.current_node().runtime;
         if background.ended {
             return runtime.spawn(async {}).abort_handle();
@@ -339,9 +338,8 @@ impl GrainContext {
             epoch: self.epoch,
             cluster: self.cluster.clone(),
             since: self.since,
-            background: Arc::clone(&self.background),
+            shared: Arc::clone(&self.shared),
             driver: self.driver.clone(),
-            phase: AtomicU8::new(ACTIVE),
             counters: self.counters,
         }
     }
@@ -378,10 +376,6 @@ impl GrainContext {
     fn register_running(&self, method: &str, work: RunningWork<'_>, since: Instant) -> Option<Registration> {
         let running = &self.cluster.original_node().telemetry.statistics.running;
         self.counters.is_counted().then(|| running.register(&self.identity, method, work, since))
-    }
-
-    fn is_activating(&self) -> bool {
-        self.phase.load(Ordering::Acquire) == ACTIVATING
     }
 
     fn is_committing(&self) -> bool {
@@ -433,7 +427,7 @@ impl GrainContext {
 
     /// Returns `true` if a spawned task is still running.
     pub(crate) fn has_tasks(&self) -> bool {
-        lock(&self.background).tasks.as_mut().is_some_and(|tasks| {
+        lock(&self.shared.background).tasks.as_mut().is_some_and(|tasks| {
             while let Some(ended) = tasks.spawned.try_join_next() {
                 self.report_task_end(ended);
             }
@@ -449,14 +443,14 @@ impl GrainContext {
 
     /// Like [`cancel_tasks`](Self::cancel_tasks), and prevents further spawns.
     pub(crate) async fn shut_down_tasks(&self) {
-        lock(&self.background).ended = true;
+        lock(&self.shared.background).ended = true;
         self.cancel_tasks().await;
     }
 
     /// Cancels the spawned tasks and waits for them to finish.
     pub(crate) async fn cancel_tasks(&self) {
         self.interrupt_streams();
-        let tasks = lock(&self.background).tasks.take();
+        let tasks = lock(&self.shared.background).tasks.take();
         if let Some(mut tasks) = tasks {
             #[cfg(feature = "serde")]
             if let Some(timers) = tasks.timers.take() {
@@ -476,30 +470,10 @@ impl GrainContext {
     ///
     /// In a change of a struct grain, it has no effect if the storage backend makes that change fail.
     pub fn stop(&self) {
-        // Stopping immediately would pass that message to the next activation, which would stop too, and so on.
-        let is_active = self.change_phase(ACTIVATING, STOP_DEFERRED) == ACTIVE;
-        if is_active && !self.known_driver().is_some_and(|driver| driver.defer_stop()) {
+        let is_due = self.beginning().update(Beginning::request_stop);
+        if is_due && !self.known_driver().is_some_and(|driver| driver.defer_stop()) {
             self.cluster.deactivate(self.activation);
         }
-    }
-
-    /// Runs a part of the activation that has a context of its own, whose [`stop`](Self::stop) is deferred too.
-    #[cfg(feature = "serde")]
-    async fn deferring_stop<F: Future>(&self, turn: &Self, work: F) -> F::Output {
-        turn.phase.store(ACTIVATING, Ordering::Release);
-        let output = work.await;
-        if turn.phase.swap(ACTIVE, Ordering::AcqRel) == STOP_DEFERRED {
-            self.stop();
-        }
-        output
-    }
-
-    /// Reports that the activation is ready to handle messages.
-    pub(crate) fn activated(&self) {
-        self.change_phase(ACTIVATING, ACTIVE);
-        self.finish_arrival();
-        observer::activated(&self.identity);
-        self.cluster.activated(self.activation);
     }
 
     /// Reports the end of the activation, with the parcel that it leaves.
@@ -518,20 +492,5 @@ impl GrainContext {
                 parts.directory.ended(node, ended);
             }
         }
-    }
-
-    /// Applies a `stop` that was called during activation. Called after the first message, or after a while without
-    /// one, because a message from another member arrives only after the activation has completed.
-    pub(crate) fn apply_deferred_stop(&self) {
-        if self.phase.load(Ordering::Relaxed) == STOP_DEFERRED
-            && self.change_phase(STOP_DEFERRED, ACTIVE) == STOP_DEFERRED
-        {
-            self.cluster.deactivate(self.activation);
-        }
-    }
-
-    /// Changes the phase if it is `from`, and returns the previous phase.
-    fn change_phase(&self, from: u8, to: u8) -> u8 {
-        self.phase.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire).unwrap_or_else(|other| other)
     }
 }

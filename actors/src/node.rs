@@ -22,6 +22,7 @@ use gristmill_core::departure::Next;
 use gristmill_core::ownership::DiscardScope;
 use gristmill_core::placement::activations::internal::MergeStart;
 use gristmill_core::placement::deactivation::Cause;
+use gristmill_core::placement::demand::{Demand, Trigger};
 use gristmill_core::placement::moves::{MARKER, SealedParcel};
 use gristmill_core::placement::{Location, Unresolved};
 use gristmill_core::request::{NotDeliveredReason, RetryBudget};
@@ -42,8 +43,6 @@ pub(crate) use self::message::{
 };
 use self::tables::activations::LocalActivations;
 pub(crate) use self::tables::admission::{Admission, AdmissionPermit, Subqueue, Work};
-pub(crate) use self::tables::background_targets::BackgroundTarget;
-use self::tables::background_targets::BackgroundTargets;
 pub(crate) use self::tables::backlog::{Backlog, BacklogEntry};
 use self::tables::checks::Checks;
 use self::tables::cpu::CpuLoad;
@@ -72,6 +71,7 @@ pub(crate) use self::tables::wakes::{Pushed, WakeLane, WakeTarget};
 pub(crate) use self::tables::wind_down::InternalCaller;
 use self::tables::wind_down::WindDown;
 use self::tables::witness::WitnessStatus;
+use crate::call::Deadline;
 use crate::call::Ended;
 use crate::call::reserved::DRAINED;
 use crate::node::peers::Peers;
@@ -105,7 +105,7 @@ pub(crate) struct Node {
     pub(crate) activations: LocalActivations,
     pub(crate) pids: PidCache,
     pub(crate) singletons: Singletons,
-    #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains postpone their hooks"))]
+    #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains are dormant"))]
     pub(crate) failed_starts: FailedStarts,
     /// Boxed, so that its counters share no cache line with the tables that each call reads.
     pub(crate) memory: Box<MemoryActivity>,
@@ -121,7 +121,6 @@ pub(crate) struct Node {
     pub(crate) cpu: CpuLoad,
     pub(crate) permits: Permits,
     pub(crate) wakes: Wakes,
-    pub(crate) background_targets: BackgroundTargets,
     /// Runs the reads that are not `async`. Each activation bounds its own.
     #[cfg(feature = "serde")]
     pub(crate) reads: crate::runtime::work_queue::WorkQueue<crate::call::queued_read::QueuedRead>,
@@ -163,6 +162,7 @@ pub(crate) trait Activator: Send + Sync {
         &self,
         node: &Arc<Node>,
         identity: Arc<ClusterIdentity>,
+        demand: Demand,
         early: bool,
     ) -> (RequestId, oneshot::Receiver<Result<Location, Unresolved>>);
 
@@ -249,7 +249,6 @@ impl Node {
             job_supervisors: Counts::default(),
             permits: Permits::default(),
             wakes: Wakes::default(),
-            background_targets: BackgroundTargets::default(),
             #[cfg(feature = "serde")]
             reads: Default::default(),
             topics: Box::default(),
@@ -422,5 +421,16 @@ impl Clock {
 
     pub(crate) fn at(self, instant: Instant) -> Timestamp {
         Timestamp::new(instant.saturating_duration_since(self.0))
+    }
+
+    pub(crate) fn demand(self, trigger: Trigger, deadline: Option<Deadline>) -> Demand {
+        let demand = Demand::new(trigger);
+        deadline.map_or(demand, |Deadline { begin, end }| demand.until(self.at(end), end - begin))
+    }
+
+    pub(crate) fn deadline_of(self, demand: Demand) -> Option<Deadline> {
+        let (end, timeout) = demand.deadline()?;
+        let begin = Timestamp::new(end.since_origin().saturating_sub(timeout));
+        Some(Deadline { begin: self.instant(begin), end: self.instant(end) })
     }
 }

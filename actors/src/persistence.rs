@@ -20,7 +20,7 @@
 //! 7. Bob's commit removes the row. After an error, *core* `retry.rs` moves it to his schedule or to the dead letters.
 //!
 //! After a failed commit, the running turn fails too. *core* `machine/recovering.rs` undoes, retries or fences the
-//! commit through `driver/io.rs`, and `grain/cell/startup.rs` resumes the machine before the next turn.
+//! commit through `driver/io.rs`, and `grain/cell/transactions.rs` resumes the machine before the next turn.
 //!
 //! A write-behind change takes `driver/flusher.rs` instead, and replies at once. *core* `machine/flushing.rs` asks for
 //! a flush on a timer, in a drain or before a commit, and `grain/struct_grain/host/flush.rs` encodes the latest

@@ -57,8 +57,9 @@ pub use self::queue::{PROBE_INTERVAL, QueueReport};
 use self::waiters::{NEW_WORK, Waiter};
 pub use self::window::TARGET;
 use self::window::Window;
+pub(crate) use self::work::micros;
 pub use self::work::{Class, Deadline, Grant, MethodId, WaiterId, Work, WorkOutcome};
-use self::work::{Micros, QueueId, micros};
+use self::work::{Micros, QueueId};
 use crate::time::Timestamp;
 
 /// A longer wait for a permit shows that the backend is the limit.

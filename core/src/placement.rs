@@ -14,9 +14,13 @@
 //! - [`wire`] converts to and from the messages between nodes.
 
 pub mod activations;
+#[doc(hidden)]
+pub mod beginning;
 mod clock;
 #[doc(hidden)]
 pub mod deactivation;
+#[doc(hidden)]
+pub mod demand;
 pub mod handover;
 #[doc(hidden)]
 pub mod memory;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::placement::deactivation::{Cause, Ending, Start};
+use gristmill_core::placement::demand::Demand;
 use gristmill_core::placement::memory::{MemoryUse, Reclaim};
 use gristmill_core::placement::{DeactivationReason, Unresolved};
 use gristmill_core::request::{Failure, NotDeliveredReason};
@@ -26,6 +27,9 @@ use crate::call::{GrainError, Origin, Reply, Reserved};
 pub(crate) trait ActivationHandle: Debug + Send + Sync {
     /// The identity of the grain.
     fn identity(&self) -> &Arc<ClusterIdentity>;
+
+    /// Records the demand of a lookup. Only [`begin`](Self::begin) makes the activation act on it.
+    fn add_demand(&self, _: Demand) {}
 
     /// Starts the activation, if it has not started yet.
     fn begin(&self) {}
@@ -256,11 +260,6 @@ impl Envelope {
     /// See [`Purpose::Hint`].
     pub(crate) fn is_hint(&self) -> bool {
         self.purpose() == Some(Purpose::Hint)
-    }
-
-    /// Whether it starts the grain for a reader that must not create it.
-    pub(crate) fn starts_without_creating(&self) -> bool {
-        self.is_hint() && self.origin.metadata.must_not_create()
     }
 
     /// Whether this is the placeholder of a typed timer.

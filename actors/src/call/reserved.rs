@@ -6,9 +6,6 @@ mod messages;
 
 pub(crate) use self::messages::{Purpose, Reserved, ReservedReply, is_reserved_name};
 
-/// The `request_id` of a lookup for background work. Any other lookup has none.
-pub(crate) const BACKGROUND_LOOKUP: &str = "+background";
-
 /// The kind of the grains that implement topics.
 pub(crate) const TOPIC_KIND: &str = "topic";
 

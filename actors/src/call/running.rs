@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use gristmill_core::placement::demand::Demand;
 use gristmill_core::transaction::RefusalLog;
 use gristmill_core::transaction::job::CallingJob;
 use gristmill_messages::remote::RequestContext;
@@ -70,8 +71,6 @@ pub(crate) struct Running {
     pub(crate) span: Option<Box<CallSpan>>,
     pub(crate) grain: Arc<ClusterIdentity>,
     pub(crate) member: MemberId,
-    /// Set during activation. If the activation fails, its callers retry.
-    pub(crate) activates: bool,
     /// Set during a read, a stream or a job, which does not block its grain.
     pub(crate) is_read: bool,
     /// Set during the turns of a [local](crate::Kind::local) grain.
@@ -90,6 +89,8 @@ pub(crate) struct Running {
     pub(crate) keyed_calls: RefusalLog<RefusedKey>,
     /// Its last call that got no reply.
     pub(crate) unanswered: Option<Box<UnansweredCall>>,
+    /// Set during activation. If the activation fails, its callers retry.
+    pub(crate) activation: Option<Demand>,
 }
 
 /// Supplies the target of a call, for which the released variants of its error have no field.
@@ -158,7 +159,6 @@ impl Running {
             span: None,
             grain,
             member,
-            activates: false,
             is_read: false,
             is_local: false,
             fails_in_outage: false,
@@ -168,6 +168,7 @@ impl Running {
             job_depth: 0,
             keyed_calls: RefusalLog::default(),
             unanswered: None,
+            activation: None,
         }
     }
 
@@ -351,7 +352,7 @@ impl Running {
     }
 
     pub(crate) fn fails_in_outage() -> bool {
-        RUNNING.with_borrow(|running| running.as_ref().is_some_and(|it| it.fails_in_outage && !it.activates))
+        RUNNING.with_borrow(|running| running.as_ref().is_some_and(|it| it.fails_in_outage && it.activation.is_none()))
     }
 
     pub(crate) fn wait_in_outage() {
@@ -385,14 +386,19 @@ impl Running {
 
     /// Whether an active grain is running. Unlike an activation, its work is not retried after a failure.
     pub(crate) fn has_activated() -> bool {
-        RUNNING.with_borrow(|running| running.as_ref().is_some_and(|running| !running.activates))
+        RUNNING.with_borrow(|running| running.as_ref().is_some_and(|running| running.activation.is_none()))
+    }
+
+    /// The demand for which the running code activates its grain.
+    pub(crate) fn activation() -> Option<Demand> {
+        RUNNING.with_borrow(|running| running.as_ref()?.activation)
     }
 
     /// Whether the running code is the activation of this grain.
     #[cfg(feature = "serde")]
     pub(crate) fn is_activating(member: MemberId, grain: &ClusterIdentity) -> bool {
         RUNNING.with_borrow(|running| {
-            running.as_ref().is_some_and(|it| it.activates && it.member == member && *it.grain == *grain)
+            running.as_ref().is_some_and(|it| it.activation.is_some() && it.member == member && *it.grain == *grain)
         })
     }
 
@@ -439,7 +445,7 @@ impl Running {
                 if !running.is_read {
                     callers.push(running.as_caller());
                 }
-                if (mode == CallMode::Turn || running.activates)
+                if (mode == CallMode::Turn || running.activation.is_some())
                     && let Some(first) =
                         callers.iter().position(|caller| is_same_activation(caller, grain, &destination))
                 {

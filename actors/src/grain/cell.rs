@@ -15,6 +15,7 @@ mod arrival;
 #[cfg(feature = "serde")]
 mod atomic;
 mod backlog;
+mod beginning;
 mod deadlock;
 mod deletion;
 mod ending;
@@ -22,7 +23,6 @@ mod errors;
 mod mailbox;
 mod published;
 mod reclaim;
-mod startup;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -41,6 +41,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gristmill_core::placement::deactivation::{Cause, Ending, Start};
+use gristmill_core::placement::demand::Demand;
 use gristmill_core::placement::memory::{MemoryUse, Reclaim};
 use gristmill_core::placement::{DeactivationReason, Unresolved};
 use gristmill_core::request::{Failure, NotDeliveredReason};
@@ -102,7 +103,6 @@ struct CellState {
     parked: bool,
     /// The task is waiting for [`admission`], and is to be woken by a message or a drain.
     awaits_admission: bool,
-    activated: bool,
     /// The time at which the placement actor next checks for expired calls.
     expires: Option<Instant>,
     /// The number of tasks since the grain was last idle; see [`MAX_BURSTS`]. Zero only while it is idle.
@@ -149,7 +149,6 @@ impl Cell {
                 waker: None,
                 parked: false,
                 awaits_admission: false,
-                activated: false,
                 expires: None,
                 bursts: 0,
                 idle_sweeps: 0,
@@ -231,6 +230,7 @@ impl Cell {
             return Ok(());
         }
         self.mark_if_self_sent(&mut envelope);
+        self.context.demand(&envelope);
         let mut inner = self.lock();
         if self.is_closed() {
             drop(inner);
@@ -318,6 +318,10 @@ impl ActivationHandle for Cell {
         }
     }
 
+    fn add_demand(&self, demand: Demand) {
+        self.context.beginning().update(|beginning| beginning.demand(demand));
+    }
+
     fn begin(&self) {
         self.wake(self.lock());
     }
@@ -363,7 +367,7 @@ impl ActivationHandle for Cell {
         next = next.into_iter().chain(self.request_deadlock_check(work.as_deref(), &inner, now)).min();
         let checker = inner.waker.as_ref().filter(|_| self.checks_deadlock.load(Ordering::Relaxed)).cloned();
         inner.expires = next;
-        let failure = if inner.activated {
+        let failure = if self.context.is_listed() {
             Failure::NotDelivered(NotDeliveredReason::Expired, String::new())
         } else {
             Failure::DeadlinePassed { sent: false }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::placement::deactivation::{Cause, Ending, Start};
+use gristmill_core::placement::demand::Demand;
 use gristmill_core::placement::memory::{MemoryUse, Reclaim};
 use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
@@ -123,6 +124,10 @@ impl ActivationHandle for Intercepted {
 
     fn identity(&self) -> &Arc<ClusterIdentity> {
         self.inner.identity()
+    }
+
+    fn add_demand(&self, demand: Demand) {
+        self.inner.add_demand(demand);
     }
 
     fn begin(&self) {

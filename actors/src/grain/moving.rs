@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use gristmill_core::departure::Next;
+use gristmill_core::placement::beginning::Beginning;
 use gristmill_core::placement::deactivation::{Ending, Unsaved};
 use gristmill_core::placement::moves::SealedParcel;
 use prost::Message;
@@ -129,7 +130,8 @@ impl GrainContext {
         }
         let unread_cause = parcel.handed_over.is_some().then_some("on_activate has not called handed_over".into());
         let arrived = Arrived { parcel: Arc::new(parcel), failed_starts: sealed.failed_starts, unread_cause };
-        lock(&self.background).parcels.get_or_insert_default().arrived = Some(arrived);
+        lock(&self.shared.background).parcels.get_or_insert_default().arrived = Some(arrived);
+        self.beginning().update(Beginning::begin_arrival);
     }
 
     /// The parcel from which this activation starts, until it is active.
@@ -161,13 +163,13 @@ impl GrainContext {
         self.with_arrived(|arrived| change(Arc::make_mut(&mut arrived.parcel)));
         // An empty parcel is no reason to run hooks, which could undo a stop or a deletion.
         let is_used_up = |parcels: &mut Box<Parcels>| parcels.arrived.as_ref().is_some_and(|it| it.parcel.is_empty());
-        lock(&self.background).parcels.take_if(is_used_up);
+        lock(&self.shared.background).parcels.take_if(is_used_up);
     }
 
     /// Forgets the parcel, which the first turn outdates. Another version of the program may have packed parts that
     /// this one has not used.
     pub(super) fn finish_arrival(&self) {
-        let parcels = lock(&self.background).parcels.take_if(|parcels| parcels.arrived.is_some());
+        let parcels = lock(&self.shared.background).parcels.take_if(|parcels| parcels.arrived.is_some());
         let Some(Arrived { parcel, unread_cause, .. }) = parcels.and_then(|it| it.arrived) else { return };
         if parcel.memory.is_some() && !self.known_driver().is_some_and(|driver| driver.is_movable()) {
             self.report_loss(Loss::MovedState, &"its kind is not movable in this version of the program");
@@ -176,13 +178,8 @@ impl GrainContext {
         }
     }
 
-    /// Whether the activation starts from a parcel.
-    pub(super) fn is_arriving(&self) -> bool {
-        self.with_arrived(|_| ()).is_some()
-    }
-
     fn with_arrived<T>(&self, access: impl FnOnce(&mut Arrived) -> T) -> Option<T> {
-        lock(&self.background).parcels.as_mut()?.arrived.as_mut().map(access)
+        lock(&self.shared.background).parcels.as_mut()?.arrived.as_mut().map(access)
     }
 }
 
@@ -218,12 +215,12 @@ impl GrainContext {
 
     /// Adds to the parcel that this activation leaves. `add` runs under a lock.
     pub(crate) fn pack(&self, add: impl FnOnce(&mut Parcel)) {
-        add(&mut lock(&self.background).parcels.get_or_insert_default().packed);
+        add(&mut lock(&self.shared.background).parcels.get_or_insert_default().packed);
     }
 
     /// Called once, when the activation ends. One that never became active returns the parcel that it has got.
     pub(super) fn take_parcel(&self, ending: Ending) -> Option<SealedParcel> {
-        let Parcels { arrived, packed } = *lock(&self.background).parcels.take()?;
+        let Parcels { arrived, packed } = *lock(&self.shared.background).parcels.take()?;
         let keeps_memory = ending.is_moving() || arrived.is_some() && !ending.is_reset();
         let failed_starts = arrived.as_ref().map_or(0, |arrived| arrived.failed_starts.saturating_add(1));
         let mut parcel = arrived.map_or(packed, |arrived| Arc::unwrap_or_clone(arrived.parcel));

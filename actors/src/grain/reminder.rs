@@ -82,7 +82,7 @@ impl GrainContext {
         Box::pin(async move {
             if new.is_some() {
                 self.check_may_load()?;
-                if self.known_driver().is_some_and(|driver| driver.prevent_creation()) {
+                if self.prevent_creation() {
                     return Ok(());
                 }
             }

@@ -105,7 +105,7 @@ impl Outlet {
             let problem = format!("the member serves {MAX_STREAMS} streams, which is the limit");
             return Err(GrainError::new(ErrorCode::Unavailable, problem));
         };
-        let streams = Arc::clone(lock(&context.background).streams.get_or_insert_default());
+        let streams = Arc::clone(lock(&context.shared.background).streams.get_or_insert_default());
         let id = random();
         let inbox = Arc::default();
         lock(&streams).insert(id, Arc::clone(&inbox));
@@ -345,7 +345,7 @@ impl GrainContext {
     }
 
     fn stream_inboxes(&self) -> Vec<Arc<Mutex<Inbox>>> {
-        let streams = lock(&self.background).streams.clone();
+        let streams = lock(&self.shared.background).streams.clone();
         streams.map(|streams| lock(&streams).values().cloned().collect()).unwrap_or_default()
     }
 
@@ -358,7 +358,7 @@ impl GrainContext {
         let pull: Pull = envelope.data.decode().unwrap_or_default();
         let Pull { stream, number, .. } = pull;
         let caller = envelope.reply.take();
-        let streams = lock(&self.background).streams.clone();
+        let streams = lock(&self.shared.background).streams.clone();
         let Some(inbox) = streams.and_then(|streams| lock(&streams).get(&stream).cloned()) else {
             // Placement may have left the start of a new activation to this message.
             if let Some(handle) = self.cluster.activation_handle(self.activation) {

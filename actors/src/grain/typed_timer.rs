@@ -93,7 +93,7 @@ impl GrainContext {
     /// Returns `None` if the command can have no effect.
     pub(super) fn prepare_timer(&self, call: OwnCall, command: TimerCommand) -> Option<PendingCommand> {
         let key = key_of(&call);
-        let mut background = lock(&self.background);
+        let mut background = lock(&self.shared.background);
         let has_ended = background.ended;
         let is_arriving = background.parcels.as_ref().is_some_and(|parcels| parcels.is_arriving());
         let timers = match command {
@@ -140,7 +140,7 @@ impl GrainContext {
     }
 
     pub(super) fn has_timers(&self) -> bool {
-        let background = lock(&self.background);
+        let background = lock(&self.shared.background);
         let timers = background.tasks.as_ref().and_then(|tasks| tasks.timers.as_ref());
         timers.is_some_and(|timers| !lock(&timers.table).is_empty())
     }
@@ -153,14 +153,15 @@ impl GrainContext {
     /// Ends the ticks.
     pub(super) fn end_timers(&self, Timers { table, .. }: Timers) {
         if self.has_movable_timers() {
-            lock(&self.background).tasks.get_or_insert_default().timers = Some(Timers { table, tasks: JoinSet::new() });
+            lock(&self.shared.background).tasks.get_or_insert_default().timers =
+                Some(Timers { table, tasks: JoinSet::new() });
         }
     }
 
     /// Encodes the running timers. Commands that are not confirmed have no effect.
     pub(super) fn moved_timers(&self) -> Vec<Bytes> {
         let now = self.cluster.original_node().clock.now();
-        let background = lock(&self.background);
+        let background = lock(&self.shared.background);
         let Some(timers) = background.tasks.as_ref().and_then(|tasks| tasks.timers.as_ref()) else { return Vec::new() };
         let table = lock(&timers.table);
         table.values().filter_map(|timer| Some(timer.to_moved(now)?.encode_to_vec().into())).collect()
@@ -181,7 +182,7 @@ impl GrainContext {
     }
 
     fn with_timer<T>(&self, key: &[u8], access: impl FnOnce(&mut Timer) -> T) -> Option<T> {
-        let background = lock(&self.background);
+        let background = lock(&self.shared.background);
         let mut table = lock(&background.tasks.as_ref()?.timers.as_ref()?.table);
         Some(access(table.get_mut(key)?))
     }

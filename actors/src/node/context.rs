@@ -63,7 +63,8 @@ pub enum Unhealthy {
     Withdrawn(String),
     /// The member has taken over grains that worked on other members, and cannot start them from their moved state. Its
     /// program may be unable to decode that state, or `on_activate` may fail. The member keeps the state and retries.
-    /// Shut it down gracefully to move the grains back. Killing it loses their state.
+    /// Shut it down gracefully to move the grains back. Killing it loses their state. A grain that nobody calls counts
+    /// only for its idle timeout.
     #[error("{0}")]
     MovedState(String),
     /// The member has joined and can make calls, but its [warm-up](crate::ClusterConfigBuilder::warm_up) has not

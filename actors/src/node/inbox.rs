@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use gristmill_core::request::NotDeliveredReason;
 use gristmill_messages::{MemberId, Payload, full_name};
@@ -11,8 +12,7 @@ use prost::{Message, Name};
 use ractor::ActorRef;
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
-
-use super::tables::background_targets::BackgroundTarget;
+use tokio::time::Instant;
 
 /// The maximum number of peer messages queued for one system actor. Further requests fail with `Overloaded`, and
 /// one-way messages are dropped. Gossip and probes tolerate the loss.
@@ -61,7 +61,7 @@ impl<M: ractor::Message> Inbox<M> {
         }
         let permit = InboxPermit(Arc::clone(&self.queued));
         let is_client = peer.address.is_none();
-        let peer_request = PeerRequest { from: peer.member, is_client, request, _target: None, _permit: permit };
+        let peer_request = PeerRequest { from: peer.member, is_client, request, _permit: permit };
         self.send(message(peer_request));
         true
     }
@@ -82,14 +82,13 @@ pub(crate) struct PeerRequest {
     pub(crate) from: MemberId,
     pub(crate) is_client: bool,
     request: IncomingRequest,
-    _target: Option<BackgroundTarget>,
     _permit: InboxPermit,
 }
 
 impl PeerRequest {
-    /// Keeps the grain of a lookup among the targets of background work, until the lookup is answered.
-    pub(crate) fn with_target(self, target: Option<BackgroundTarget>) -> Self {
-        Self { _target: target, ..self }
+    /// When it has arrived, and for how long the peer waits for the answer.
+    pub(crate) const fn timing(&self) -> (Instant, Option<Duration>) {
+        (self.request.received, self.request.timeout)
     }
 
     pub(crate) fn is<M: Name>(&self) -> bool {

@@ -9,6 +9,7 @@ use gristmill_core::alarm::{SetTimer, TimerEpoch};
 use gristmill_core::gossip::{GossipKey, GossipValue, SetRefusal};
 use gristmill_core::membership::{ContactFailure, Explanation, JoinAnswer, JoinError};
 use gristmill_core::placement::activations::internal::ConfirmationDetails;
+use gristmill_core::placement::demand::Demand;
 use gristmill_core::placement::moves::FetchReply;
 use gristmill_core::placement::pid_cache::LookupId;
 use gristmill_core::placement::{Confirmation, DeactivationReason, Location, Rendezvous, Unresolved};
@@ -216,7 +217,7 @@ pub(crate) struct TimedOutCall {
 
 pub(crate) enum PidCacheMessage {
     /// Locate a grain after a cache miss.
-    Resolve(RequestId, Arc<ClusterIdentity>, oneshot::Sender<Result<Pid, Unresolved>>),
+    Resolve(RequestId, Arc<ClusterIdentity>, Demand, oneshot::Sender<Result<Pid, Unresolved>>),
     /// Cancel a lookup.
     Withdraw(RequestId, Arc<ClusterIdentity>),
     /// Ownership has changed. Former members no longer own anything.

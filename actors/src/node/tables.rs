@@ -2,7 +2,6 @@
 
 pub(super) mod activations;
 pub(super) mod admission;
-pub(super) mod background_targets;
 pub(super) mod backlog;
 pub(super) mod checks;
 pub(super) mod cpu;

@@ -7,7 +7,6 @@
 
 mod actions;
 mod background;
-mod creation;
 mod effects;
 mod ending;
 pub(super) mod flusher;
@@ -15,6 +14,7 @@ mod io;
 pub(super) mod job_hooks;
 mod keyed;
 mod memory;
+mod notifications;
 mod open_turn;
 #[cfg(feature = "serde")]
 pub(super) mod participant;
@@ -30,7 +30,6 @@ mod refusals;
 mod series;
 #[cfg(feature = "serde")]
 mod snapshots;
-mod startup;
 mod subscriptions;
 mod turns;
 mod waiter;
@@ -195,12 +194,19 @@ impl Driver {
         matches!(self.durability, Some(Durability::Memory))
     }
 
+    /// `false` only for a struct grain with a stored state that has no record, and no pending commit.
+    pub(crate) fn may_have_record(&self) -> bool {
+        !matches!(self.durability, Some(Durability::Stored))
+            || !self.pipeline.is_settled()
+            || self.pipeline.has_record()
+    }
+
     #[inline]
     fn node(&self) -> &Arc<Node> {
         self.cluster.original_node()
     }
 
-    fn enqueue_hint(&self, hint: Envelope) {
+    pub(crate) fn enqueue_hint(&self, hint: Envelope) {
         if let Some(handle) = self.cluster.activation_handle(self.backend.activation) {
             // It is rejected only if the activation is ending.
             let _ = handle.deliver_late(hint);

@@ -107,7 +107,6 @@ async fn serve(cluster: ClusterContext, lane: WakeLane) {
 fn send(cluster: &ClusterContext, target: WakeTarget, due: Due) -> JoinHandle<()> {
     let sender = cluster.clone();
     cluster.original_node().runtime.spawn(async move {
-        let _background = sender.current_node().background_targets.insert(&target.grain);
         wake(sender.clone(), target.grain.clone(), &due).await;
         sender.original_node().wakes.finish(&target);
     })

@@ -1,9 +1,11 @@
+use gristmill_core::placement::demand::Trigger;
 use gristmill_messages::Payload;
 use prost::Message;
 use smol_str::SmolStr;
 
 use crate::call::KeyedCall;
 use crate::call::Running;
+use crate::call::demand::trigger_of;
 use crate::node::Unsent;
 
 /// A message with its name. Each attempt encodes it again, because most calls need only one attempt.
@@ -11,6 +13,11 @@ pub(crate) trait Outgoing: Sync {
     fn name(&self) -> &str;
     fn owned_name(&self) -> SmolStr;
     fn encode(&self) -> Payload;
+
+    /// The trigger for which its grain is looked up.
+    fn trigger(&self) -> Trigger {
+        trigger_of(self.name(), || self.encode())
+    }
 
     /// Whether the grain answers it concurrently with its turns.
     fn is_read(&self) -> bool {

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_core::placement::demand::Trigger;
 use gristmill_core::request::{Effect, Failure, NotDeliveredReason, Request, Unresolved};
 use gristmill_messages::ClusterIdentity;
 use gristmill_transport::{Lane, Target};
@@ -99,7 +100,8 @@ impl Redelivery {
 
     /// Delivers the messages to the grain's current activation. Undelivered messages stay in `messages`.
     async fn deliver(&mut self, deadline: Instant) -> Result<(), AttemptError> {
-        let found = timeout_at(deadline, self.grain.look_up(Expect::Nothing)).await;
+        // No sender could repeat a message that is shed.
+        let found = timeout_at(deadline, self.grain.look_up(Expect::Nothing, Trigger::Call, None)).await;
         let pid = found.map_err(|_| Failure::DeadlinePassed { sent: false })??;
         // The previous activation may have ended meanwhile and returned older messages.
         self.take();

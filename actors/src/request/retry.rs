@@ -59,7 +59,7 @@ impl Attempts<'_> {
 
     /// The directory of this node usually answers immediately, so a first call needs no queue.
     fn begin_with_lookup(&mut self, node: &Node, now: Instant) -> Attempt {
-        let mut lookup = self.grain.look_up(self.expect);
+        let mut lookup = self.grain.look_up(self.expect, self.message.trigger(), Some((self.deadline, self.timeout)));
         if let Some(found) = (&mut lookup).now_or_never() {
             if found.is_ok()
                 && let Ok(begun) = self.begin(node, now)

@@ -86,6 +86,7 @@ impl Attempts<'_> {
             name: self.name(),
             data: self.encode(),
             context: self.context.clone(),
+            trigger: self.message.trigger(),
             is_call: matches!(self.expect, Expect::Reply),
             is_keyed: self.is_keyed(),
             timeout: self.timeout,
@@ -234,7 +235,7 @@ impl QueueSender {
     }
 
     async fn send(&mut self, message: &Unsent) -> Result<Dispatched, AttemptError> {
-        let pid = self.locate(Expect::of(message)).await?;
+        let pid = self.locate(message).await?;
         self.tried = Some(pid.activation());
         flush::before_sending(&self.grain, &pid).await;
 
@@ -250,14 +251,16 @@ impl QueueSender {
         sent
     }
 
-    async fn locate(&mut self, expect: Expect) -> Result<Pid, AttemptError> {
+    async fn locate(&mut self, message: &Unsent) -> Result<Pid, AttemptError> {
         let GrainRef { cluster, hash, identity, .. } = &self.grain;
         if self.lookup.is_none()
             && let Some(cached) = cluster.current_node().pids.get(*hash, identity)
         {
             return Ok(cached.pid.clone());
         }
-        let pid = self.lookup.get_or_insert_with(|| self.grain.look_up(expect)).await;
+        let look_up =
+            || self.grain.look_up(Expect::of(message), message.trigger, Some((message.deadline, message.timeout)));
+        let pid = self.lookup.get_or_insert_with(look_up).await;
         self.lookup = None;
         pid
     }

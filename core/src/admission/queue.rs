@@ -247,11 +247,12 @@ impl<T> Queue<T> {
 
     /// Takes the next waiter. It gets no permit if it is shed.
     pub(super) fn pop(&mut self, now: Micros, window: &mut Window) -> Option<(Waiter<T>, Option<Grant>)> {
-        let next = match self.class {
-            _ if !self.has_room(now, window) => Next::Probe,
-            Class::Activation => Next::Newest,
-            _ if self.oldest_read_is_late(now) => Next::Newest,
-            _ => Next::Oldest,
+        let next = if !self.has_room(now, window) {
+            Next::Probe
+        } else if self.oldest_read_is_late(now) {
+            Next::Newest
+        } else {
+            Next::Oldest
         };
         let waiter = self.waiters.pop(next)?;
         self.last_delay = Some(now);
@@ -440,28 +441,23 @@ impl<T> Queue<T> {
         if ongoing.is_some() {
             // Newer calls leave no permits.
             shed.extend(self.waiters.take_stale());
-        }
-        if ongoing.is_none() || self.class == Class::Activation {
+        } else {
             self.waiters.mark_stale(|waiter| {
                 waiter.deadline.is_some_and(|it| overload.affects(it)) && overload.has_waited_long(now, waiter)
             });
         }
     }
 
-    /// A queue that has less than its share keeps enough waiters to get it. Old activations do not count, because a new
-    /// one passes them.
+    /// A queue that has less than its share keeps enough waiters to get it.
     fn is_full(&self, now: Micros, overload: Overload, window: &mut Window) -> bool {
         let share = if self.is_read { 0 } else { self.permits.unused_share(now, window) };
-        let newest = || self.waiters.fresh().rev().take(overload.max_waiters);
-        let are_recent = || !newest().any(|waiter| overload.has_waited_long(now, waiter));
         self.waiters.fresh().len() >= overload.max_waiters.max(share)
-            && (self.class != Class::Activation || are_recent())
     }
 
     /// A read is cancelled at its deadline. If all began too late, none would succeed, and no round would end. They are
     /// not shed for this, because the last read may have waited for a lock that has just been released.
     fn oldest_read_is_late(&self, now: Micros) -> bool {
-        let oldest = self.waiters.fresh().next().filter(|waiter| waiter.is_read && self.class == Class::Call);
+        let oldest = self.waiters.fresh().next().filter(|waiter| waiter.is_read && self.class.has_caller());
         oldest.and_then(|waiter| waiter.deadline).is_some_and(|it| it.is_too_close(now, self.permits.last_read))
     }
 

@@ -3,7 +3,7 @@
 use crate::time::Timestamp;
 
 /// A duration, or a time since the origin, in microseconds. Each commit does arithmetic on several of them.
-pub(super) type Micros = u64;
+pub(crate) type Micros = u64;
 
 /// See [`TARGET`](super::TARGET).
 pub(super) const TARGET_MICROS: Micros = 500_000;
@@ -36,8 +36,7 @@ pub struct Work<'a> {
 pub enum Class {
     /// A direct call, a one-way message or a tick.
     Call,
-    /// An activation for a caller. The newest goes first, because the member may not know whether the caller of an
-    /// older one still waits.
+    /// An activation for a caller.
     Activation,
     /// Work that no caller outside the library waits for.
     Background,
@@ -95,16 +94,23 @@ pub struct WaiterId {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct QueueId(u64);
 
+impl Class {
+    #[inline]
+    pub(super) const fn has_caller(self) -> bool {
+        matches!(self, Self::Call | Self::Activation)
+    }
+}
+
 impl Work<'_> {
-    /// Calls whose timeouts differ by a factor of four have different queues. A batch program then neither delays
-    /// interactive calls, nor is shed because of them.
+    /// Calls or activations whose timeouts differ by a factor of four have different queues. A batch program then
+    /// neither delays interactive calls, nor is shed because of them.
     ///
     /// Queries with timeouts up to about 8 s share one queue. A retry or a later part of an atomic call has only the
     /// rest of its timeout. A separate queue would give it more permits for the same connections.
     #[inline]
     pub(super) fn queue(&self) -> QueueId {
-        let deadline = self.deadline.filter(|_| self.class == Class::Call);
-        let shortest = if self.is_read { LONG_TIMEOUT.into() } else { 2 };
+        let deadline = self.deadline.filter(|_| self.class.has_caller());
+        let shortest = if self.is_read && self.class == Class::Call { LONG_TIMEOUT.into() } else { 2 };
         let magnitude = deadline.map_or(0, |deadline| deadline.timeout().max(shortest).ilog2().div_ceil(2));
         QueueId(self.id.0 ^ (u64::from(magnitude) << 2 | self.class as u64))
     }
@@ -159,7 +165,7 @@ impl Grant {
 }
 
 #[inline]
-pub(super) const fn micros(time: Timestamp) -> Micros {
+pub(crate) const fn micros(time: Timestamp) -> Micros {
     let time = time.since_origin();
     time.as_secs().saturating_mul(1_000_000).saturating_add(time.subsec_micros() as u64)
 }

@@ -306,6 +306,7 @@ impl Activations {
             InternalInput::SetDrainTimeout(kind, timeout) => {
                 self.drain_timeouts.insert(kind, timeout);
             }
+            InternalInput::SetIdleTimeout(kind, timeout) => self.arrivals.set_idle_timeout(kind, timeout),
             InternalInput::AddLocalKind(kind) => self.local.insert(kind),
             InternalInput::DrainFirst(kind) => self.drained_first.push(kind),
             InternalInput::PaceDrains(kind) => self.pacing.insert(kind),
@@ -487,6 +488,27 @@ impl Activations {
     #[must_use]
     pub fn contains(&self, activation: ActivationId) -> bool {
         self.table.of_activation(activation).is_some()
+    }
+
+    /// Whether any grain fails to start from its parcel.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_failed_arrivals(&self) -> bool {
+        self.arrivals.has_failures()
+    }
+
+    /// Records that a caller has asked for a grain, which is then not idle. Background work does not count: the wakes
+    /// of a grain that cannot start never end.
+    #[doc(hidden)]
+    pub fn note_caller(&mut self, now: Timestamp, identity: &ClusterIdentity) {
+        self.arrivals.note_caller(now, identity);
+    }
+
+    /// The requests that wait for an activation.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn waiters_of(&self, activation: ActivationId) -> &[RequestId] {
+        self.waiters.get(&activation).map_or(&[], Vec::as_slice)
     }
 
     /// Why an activation is draining, if it is.

@@ -1,4 +1,4 @@
-//! How an activation ends. This module is not a stable API.
+//! How an activation ends. This module is not a stable API. [`beginning`](super::beginning) has the other end.
 //!
 //! The code that ends an activation names a [`Cause`]. [`Cause::rule`] says what then happens to the grain's mailbox,
 //! hook, memory and unsaved state. Further causes may follow, as when a member is evicted while its grains move.
@@ -158,7 +158,7 @@ pub struct Rule {
 }
 
 /// What an activation does with its mailbox. The phases occur in this order, and any may be skipped.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Phase {
     /// It accepts messages.
     Serving,
@@ -186,7 +186,7 @@ pub enum Hook {
 
 /// What happens to the state of a movable grain, and to a message for `hand_over`. No other memory outlives its
 /// activation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Memory {
     /// It goes to the next owner in a parcel. A turn that was cancelled is undone first.
     Moves,
@@ -220,7 +220,7 @@ pub enum Start {
 }
 
 /// How far the hook has come.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum HookProgress {
     /// The grain has no hook, or has not started.
     NotDue,
@@ -233,7 +233,7 @@ pub enum HookProgress {
 }
 
 /// The combined effect of the causes that an activation has got so far.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Ending {
     phase: Phase,
     cause: Option<Cause>,

@@ -20,7 +20,8 @@
 //!    because a leaving member admits no new host. Each drop is reported with its [cause](DropCause).
 //!    On a member without a movable or write-behind kind, every such wait has a timeout.
 //! 9. A move ends when the grain has started. After a failed start, the parcel parks again, and the start is retried.
-//!    A member is not ready while it fails to start grains that it has taken from a member that stays.
+//!    A member is not ready while it fails to start grains that it has taken from a member that stays,
+//!    unless they are idle.
 //!
 //! The limits are those of the handover. This module is not a stable API.
 //!
@@ -82,11 +83,11 @@ pub struct Offer {
     pub has_failed: bool,
 }
 
-/// The grains of a member that fail to start from their parcels, with errors that are not transient.
+/// The grains of a member that fail to start from their parcels.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "grains cannot start from their moved state ({grains} in all), such as {example}: {cause}. The state is kept: \
-     roll back the deployment, or deactivate a grain to reset it"
+     roll back the deployment, or deactivate a grain to reset it if the previous version fails too"
 )]
 pub struct FailedArrivals {
     /// Their number.
@@ -95,8 +96,8 @@ pub struct FailedArrivals {
     pub example: Arc<ClusterIdentity>,
     /// The error of that one.
     pub cause: String,
-    /// Whether one has worked on a member that stays, so that it would work again without this member. No other failure
-    /// affects readiness, or the rollback of a deployment could make all members unready.
+    /// Whether one is in use, and has worked on a member that stays. It would work again without this member. No other
+    /// failure affects readiness, or the rollback of a deployment could make all members unready.
     pub is_regression: bool,
 }
 
@@ -129,7 +130,7 @@ pub struct FetchReply {
 }
 
 /// Why the directory has dropped a parcel.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
 #[allow(missing_docs, reason = "each has its text")]
 pub enum DropCause {
     #[error("no other member hosts its kind")]

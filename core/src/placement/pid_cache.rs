@@ -36,6 +36,7 @@ use fnv::FnvBuildHasher;
 use gristmill_messages::{ClusterIdentity, MemberId, TopologyVersion};
 use hashbrown::HashMap;
 
+use super::demand::{Demand, Demands};
 use super::rendezvous::Rendezvous;
 use super::{Location, Unresolved};
 use crate::member::Member;
@@ -93,6 +94,8 @@ pub enum Effect {
 struct Lookup {
     id: LookupId,
     owner: MemberId,
+    /// Those that the owner has been told.
+    demands: Demands,
     waiters: Vec<RequestId>,
 }
 
@@ -118,11 +121,7 @@ impl Lookups {
     pub fn handle(&mut self, input: Input, out: &mut LookupsOut) {
         match input {
             Input::TopologyChanged(rendezvous) => self.change_topology(rendezvous, out),
-            Input::Missed(request, identity) => {
-                if let Err(unresolved) = self.miss(request, identity, out) {
-                    out.effect(Effect::Answer(request, Err(unresolved)));
-                }
-            }
+            Input::Missed(request, identity) => self.missed(request, identity, Demand::default(), out),
             Input::Withdrawn(request, identity) => {
                 if let Some(lookup) = self.pending.get_mut(&identity) {
                     lookup.waiters.retain(|waiter| *waiter != request);
@@ -138,6 +137,15 @@ impl Lookups {
                     answer(lookup, &result, out);
                 }
             }
+        }
+    }
+
+    /// Like [`Input::Missed`]. A request that shares a lookup repeats its [`Effect::Resolve`] if the owner has to learn
+    /// of its demand. The first answer counts.
+    #[doc(hidden)]
+    pub fn missed(&mut self, request: RequestId, identity: Arc<ClusterIdentity>, demand: Demand, out: &mut LookupsOut) {
+        if let Err(unresolved) = self.miss(request, identity, demand, out) {
+            out.effect(Effect::Answer(request, Err(unresolved)));
         }
     }
 
@@ -160,6 +168,7 @@ impl Lookups {
         &mut self,
         request: RequestId,
         identity: Arc<ClusterIdentity>,
+        demand: Demand,
         out: &mut LookupsOut,
     ) -> Result<(), Unresolved> {
         if let Some(lookup) = self.pending.get_mut(&identity) {
@@ -167,6 +176,12 @@ impl Lookups {
                 return Err(Unresolved::Overloaded);
             }
             lookup.waiters.push(request);
+            if !lookup.demands.cover(demand)
+                && let Some(owner) = self.rendezvous.topology().member(lookup.owner)
+            {
+                lookup.demands.add(demand);
+                out.effect(Effect::Resolve(lookup.id, identity, owner.clone()));
+            }
             return Ok(());
         }
         if self.rendezvous.topology().version() == TopologyVersion::default() {
@@ -179,7 +194,8 @@ impl Lookups {
             return Err(Unresolved::Overloaded);
         }
         self.last = LookupId(self.last.0.saturating_add(1));
-        let lookup = Lookup { id: self.last, owner: owner.id, waiters: [request].into() };
+        let lookup =
+            Lookup { id: self.last, owner: owner.id, demands: Demands::new(demand), waiters: [request].into() };
         self.pending.insert(Arc::clone(&identity), lookup);
         out.effect(Effect::Resolve(self.last, identity, owner.clone()));
         Ok(())

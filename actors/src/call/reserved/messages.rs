@@ -94,7 +94,7 @@ names! {
         Wake = "+wake",
         /// Gives a turn to durable calls that have already been read.
         Ticket = "+next",
-        /// Runs a postponed `on_activate` for a read, or for a singleton that its owner does not declare.
+        /// Runs the `on_activate` of a dormant grain for a read, or for a singleton that its owner does not declare.
         Start = "+start",
         /// Deletes the grain.
         Delete = "+delete",

@@ -3,29 +3,26 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::mem::replace;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use gristmill_core::placement::Unresolved;
+use gristmill_core::placement::beginning::{Beginning, Phase};
+use gristmill_core::placement::demand::Demand;
 use gristmill_core::request::Failure;
 use gristmill_core::transaction::MAX_TURNS;
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::Cell;
 use crate::call::storage_error::outage;
 use crate::call::{Envelope, KeyedCall, ReplyTo, Reserved, SHED};
-use crate::node::{AdmissionPermit, BackgroundTarget, Subqueue, Work};
+use crate::node::{AdmissionPermit, Subqueue, Work};
 use crate::persistence::Driver;
 use crate::runtime::sync::lock;
 
 /// The number of messages behind a waiting call that are searched for a part of an atomic call.
 const MAX_EXAMINED: usize = 64;
-
-/// The age from which an activation renews its request for a new caller. It exceeds the interval of probes.
-const MIN_RENEWAL_AGE: Duration = Duration::from_millis(500);
 
 /// Why a mailbox must not wait for admission.
 enum Urgency {
@@ -66,80 +63,73 @@ impl Cell {
         true
     }
 
-    /// `Some` if background work causes the activation. It keeps the load in that class, even if the sender gives up.
-    pub(super) fn background_target(&self) -> Option<BackgroundTarget> {
-        let targets = &self.context.cluster.original_node().background_targets;
-        targets.contains(&self.context.identity).then(|| targets.insert(&self.context.identity))
-    }
-
     /// Waits until the grain may load its state. The load has a permit of its own.
     ///
     /// If the first call may be shed, the load would be wasted. So this returns the permit of that call instead.
-    pub(super) async fn admit_activation(&self, is_background: bool) -> Result<Option<AdmissionPermit>, Unresolved> {
+    pub(super) async fn admit_activation(&self) -> Result<Option<AdmissionPermit>, Unresolved> {
         let admission = &self.context.cluster.original_node().admission;
-        // A grain that has moved could lose its memory.
-        if !admission.limits_any() || self.context.is_arriving() {
+        if !admission.limits_any() || self.context.beginning().phase() != Phase::Waiting {
             return Ok(None);
         }
         self.watch_caller_deadline();
-        let new_caller = Notify::new();
-        let load = Work::background_activation(&self.context.identity.kind).read();
         // Boxed, because each activation allocates this future.
-        let for_background = Box::pin(admission.acquire(load, 0));
-        let for_callers = Box::pin(async {
-            if is_background && self.first_call().is_none() {
-                new_caller.notified().await;
+        let admitted = Box::pin(async {
+            tokio::select! {
+                biased;
+                _ = self.dequeue_until_urgent() => Ok(None),
+                admitted = self.admit_any_demand() => admitted,
+                () = sleep(self.settings.activation_timeout.unwrap_or(Duration::MAX)) => Err(self.refusal()),
             }
-            self.admit_any_call(&new_caller).await
         });
-        let admitted = tokio::select! {
-            biased;
-            _ = self.dequeue_until_urgent(|| new_caller.notify_waiters()) => Ok(None),
-            _ = for_background, if is_background => Ok(None),
-            admitted = for_callers => admitted,
-            () = sleep(self.settings.activation_timeout.unwrap_or(Duration::MAX)) => Err(self.refusal()),
-        };
+        let admitted = admitted.await;
         self.lock().awaits_admission = false;
         admitted
     }
 
-    /// Requests the activation for one call after the other, because a later one may have more time.
-    async fn admit_any_call(&self, new_caller: &Notify) -> Result<Option<AdmissionPermit>, Unresolved> {
+    /// Requests the load for one demand after the other. The cell's task is woken for each new one.
+    async fn admit_any_demand(&self) -> Result<Option<AdmissionPermit>, Unresolved> {
+        let node = self.context.cluster.original_node();
+        let beginning = self.context.beginning();
         loop {
+            let leading = beginning.read(Beginning::leading_demand);
             let first = self.first_call();
-            let call = first.as_ref().and_then(|call| self.overloaded_work_of(call));
-            let deadline = first.as_ref().and_then(|call| call.origin.deadline);
-            let work = call.unwrap_or_else(|| Work::activation(&self.context.identity.kind, deadline).read());
-            let is_wanted_again = async {
-                sleep(MIN_RENEWAL_AGE).await;
-                new_caller.notified().await;
-            };
+            let call = first.as_ref().and_then(|call| Some((self.overloaded_work_of(call)?, self.demand_of(call))));
+            let load = || (Work::activation(&self.context.identity.kind, leading, node.clock).read(), leading);
+            let (work, demand) = call.unwrap_or_else(load);
+            let is_passed = poll_fn(|_| {
+                if beginning.read(Beginning::leading_demand).is_more_urgent_than(leading) {
+                    Poll::Ready(())
+                } else {
+                    Poll::Pending
+                }
+            });
             let permit = tokio::select! {
                 biased;
-                permit = self.context.cluster.original_node().admission.acquire(work, 0) => permit,
-                // The newest goes first, and a request without a deadline outlasts the caller that has caused it.
-                () = is_wanted_again, if deadline.is_none() => continue,
+                permit = node.admission.acquire(work, 0) => permit,
+                () = is_passed => continue,
             };
             if let Some(permit) = permit {
                 return Ok(call.is_some().then_some(permit));
             }
-
-            let mut inner = self.lock();
-            // The call may have expired meanwhile.
-            let end = deadline.map(|deadline| deadline.end);
-            let is_first =
-                inner.mailbox.front().and_then(|it| it.origin.deadline).is_some_and(|it| Some(it.end) == end);
-            let has_others = inner.mailbox.len() > usize::from(is_first);
-            let shed = inner.mailbox.pop_front_if(|_| is_first && has_others);
-            drop(inner);
-            if !has_others {
+            if !beginning.update(|beginning| beginning.shed(demand)) {
                 return Err(self.refusal());
             }
-            // A retry would run after the later calls of its sender.
-            if let Some(mut shed) = shed {
-                shed.reply.take().fail(Failure::NotDelivered(SHED, self.outage().unwrap_or_default()));
-            }
+            self.shed_calls_within(demand);
         }
+    }
+
+    /// Fails the first calls that end no later than a demand. A retry would run after the later calls of its sender.
+    fn shed_calls_within(&self, demand: Demand) {
+        let is_shed = |message: &mut Envelope| !self.demand_of(message).outlasts(demand);
+        // The lock is released before each caller is notified.
+        let next = || self.lock().mailbox.pop_front_if(is_shed);
+        while let Some(mut call) = next() {
+            call.reply.take().fail(Failure::NotDelivered(SHED, self.outage().unwrap_or_default()));
+        }
+    }
+
+    fn demand_of(&self, message: &Envelope) -> Demand {
+        self.context.cluster.original_node().clock.demand(message.trigger(), message.origin.deadline)
     }
 
     fn refusal(&self) -> Unresolved {
@@ -177,7 +167,7 @@ impl Cell {
         let waited = tokio::select! {
             biased;
             permit = admission.acquire(work, behind) => Ok(permit),
-            urgency = self.dequeue_until_urgent(|| ()) => Err(urgency),
+            urgency = self.dequeue_until_urgent() => Err(urgency),
             () = driver.recovery().outage_blocks_memory() => Err(Urgency::Outage),
         };
         if !self.end_waiting() {
@@ -247,7 +237,7 @@ impl Cell {
 
     /// Completes when the mailbox must not wait any longer. Until then it dequeues messages, so that as many can wait
     /// for admission as for a commit. The cell's task is woken for each message, and for a drain.
-    fn dequeue_until_urgent(&self, on_wake: impl Fn()) -> impl Future<Output = Urgency> {
+    fn dequeue_until_urgent(&self) -> impl Future<Output = Urgency> {
         let mut examined = 0;
         poll_fn(move |_| {
             let mut work = lock(&self.work);
@@ -255,9 +245,7 @@ impl Cell {
             if self.is_closed() {
                 return Poll::Ready(Urgency::Drain);
             }
-            if !replace(&mut inner.awaits_admission, true) {
-                on_wake();
-            }
+            inner.awaits_admission = true;
             let Some(work) = work.as_mut() else {
                 // The grain is activating.
                 let has_part = inner.mailbox.iter().take(MAX_EXAMINED).any(Envelope::is_later_part);

@@ -44,11 +44,10 @@ impl Cell {
             return;
         }
 
-        let inner = self.lock();
-        let activated = inner.activated;
-        self.wake(inner);
+        let is_listed = self.context.is_listed();
+        self.wake(self.lock());
         self.expedite_commits();
-        if !activated {
+        if !is_listed {
             // Nothing has run, so the callers can retry, here or on another member.
             self.fail_queue(&Failure::NotDelivered(NotDeliveredReason::Stopping, String::new()));
         }
@@ -77,7 +76,7 @@ impl Cell {
             // Wake the task even if it is in the middle of a turn.
             inner.parked = true;
             self.wake(inner);
-        } else if inner.activated && !was_stopped {
+        } else if self.context.is_listed() && !was_stopped {
             // A cold grain has no task that would report its end.
             observer::aborted(&self.context.identity);
         }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use gristmill_core::placement::demand::Trigger;
 use gristmill_core::topic::log::Published;
 use gristmill_core::transaction::subscription::DeferredMessage;
 
@@ -26,12 +27,15 @@ impl Cell {
         if !self.may_resume(message).await {
             return Ok(InternalStep::Done);
         }
-        if driver.pipeline.is_start_postponed() && driver.is_awaited(&published, state) {
-            Box::pin(self.start_before(driver, message)).await;
+        let is_active = self.context.beginning().is_active();
+        if !is_active
+            && driver.is_awaited(&published, state)
+            && !self.carry_out(self.context.demand_as(Trigger::Work, message), driver, message).await
+        {
             return Ok(InternalStep::Done);
         }
         let source = if published.entry.is_durable { Source::Topic } else { Source::LiveTopic };
-        Ok(match driver.begin_published(published, state) {
+        Ok(match driver.begin_published(published, state, is_active) {
             Ok(call) => InternalStep::Call(Box::new(call), source),
             Err(answer) => {
                 // The answer may depend on pending commits, so it waits for them like that of any turn.

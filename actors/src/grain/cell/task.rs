@@ -6,15 +6,13 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use futures_util::future::BoxFuture;
+use gristmill_core::placement::DeactivationReason;
 use gristmill_core::placement::deactivation::{Cause, Ending, Phase, Start};
-use gristmill_core::placement::{DeactivationReason, Unresolved};
-use gristmill_core::request::Failure;
 use tokio::time::Instant;
 
-use super::user_code::Interruption;
 use super::{AnyGrain, Cell, TaskExit, TaskStart};
 use crate::call::outcome::Outcome;
-use crate::call::{ActivationHandle as _, Ended, Envelope, GrainError, Running};
+use crate::call::{ActivationHandle as _, Ended, Envelope};
 use crate::request::serve_backlog;
 use crate::runtime::sync::lock;
 use crate::telemetry::losses::Loss;
@@ -78,8 +76,7 @@ impl Cell {
 
     /// The handle of a struct grain wraps this cell, and has the state.
     fn pack_parcel(&self) {
-        let was_active = self.lock().activated;
-        if was_active
+        if self.context.is_listed()
             && let Some(handle) = self.context.cluster.original_node().activations.get(self.context.activation)
         {
             handle.pack();
@@ -96,65 +93,6 @@ impl Cell {
             },
         };
         grain.run_turns(self).await
-    }
-
-    /// `None` if no turn may begin any more. After a discard, `on_activate` could act on an outdated state.
-    pub(super) async fn make_grain(&self) -> Option<Result<Result<Box<dyn AnyGrain>, GrainError>, Interruption>> {
-        self.await_lease().await;
-        if !self.may_begin_turn() {
-            return None;
-        }
-        let activation = async {
-            let mut grain = (self.make)();
-            grain.activate(&self.context).await.map(|()| grain)
-        };
-        let mut running = self.running();
-        if let Some(running) = &mut running {
-            running.activates = true;
-        }
-        let made = self.run("on_activate", self.settings.activation_timeout, &mut running, || activation).await;
-        Running::recycle(running);
-        let is_postponed = || self.context.known_driver().is_some_and(|driver| driver.pipeline.is_start_postponed());
-        if self.settings.has_on_deactivate && matches!(made, Ok(Ok(_))) && !is_postponed() {
-            self.ending.update(Ending::require_hook);
-        }
-        Some(made)
-    }
-
-    async fn activate(&self) -> Result<Box<dyn AnyGrain>, Unresolved> {
-        if self.context.is_arriving() {
-            Box::pin(self.finish_moved_commits()).await?;
-        }
-        let background = self.background_target();
-        let admitted = self.admit_activation(background.is_some()).await;
-        let permit = admitted.inspect_err(|refusal| self.refuse_callers(refusal))?;
-        let made = self.make_grain().await.ok_or(Unresolved::NotStarted)?;
-        drop(background);
-        let refusal = match made {
-            Ok(Ok(grain)) => {
-                if let Some((mut permit, driver)) = permit.zip(self.context.known_driver()) {
-                    // Its call may have been cancelled in the meantime.
-                    permit.suspend();
-                    driver.pipeline.hold_permit(permit);
-                }
-                self.lock().activated = true;
-                self.context.activated();
-                return Ok(grain);
-            }
-            Ok(Err(error)) if error.is_transient() => Unresolved::Unavailable(error.to_string()),
-            Ok(Err(error)) => Unresolved::ActivationFailed(error.to_string()),
-            Err(interruption) => Unresolved::ActivationFailed(format!("the activation {interruption}")),
-        };
-        self.refuse_callers(&refusal);
-        Err(refusal)
-    }
-
-    fn refuse_callers(&self, refusal: &Unresolved) {
-        let failure = Failure::Unresolved(refusal.clone());
-        self.fail_queue(&failure);
-        if let Some(driver) = self.context.known_driver() {
-            driver.end_reads(failure);
-        }
     }
 
     #[inline(never)]
@@ -212,6 +150,18 @@ impl Cell {
             }
             // Boxed, so that this rare path does not enlarge every task's future.
             Box::pin(cluster.lease().held()).await;
+        }
+    }
+
+    /// Puts a dequeued message back, as the next one.
+    pub(super) fn requeue_first(&self, message: &Envelope) {
+        let unhandled = message.copy_for(self.take_caller().reply);
+        let mut work = lock(&self.work);
+        let mut inner = self.lock();
+        self.expire_at(&mut inner, unhandled.local_deadline());
+        match &mut *work {
+            Some(work) if self.may_begin_turn() => work.queue.push_front(unhandled),
+            _ => inner.mailbox.push_front(unhandled),
         }
     }
 

@@ -103,7 +103,13 @@ impl Activator for Reports {
         self.0.send(ended).unwrap();
     }
 
-    fn locate(&self, _: &Arc<Node>, _: Arc<ClusterIdentity>, _: bool) -> (RequestId, oneshot::Receiver<Located>) {
+    fn locate(
+        &self,
+        _: &Arc<Node>,
+        _: Arc<ClusterIdentity>,
+        _: Demand,
+        _: bool,
+    ) -> (RequestId, oneshot::Receiver<Located>) {
         unreachable!()
     }
 

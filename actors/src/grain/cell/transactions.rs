@@ -142,6 +142,21 @@ impl Cell {
         }
     }
 
+    /// Waits until a pipeline that was not ready is. Returns `false` if the message must not run now.
+    #[inline(never)]
+    pub(super) fn prepare_turn<'a>(&'a self, driver: &'a Arc<Driver>, message: &'a Envelope) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            if !driver.pipeline.is_settled() {
+                // The wait may outlast an outage. In the queue, the message expires without having run.
+                self.requeue_first(message);
+                self.await_commits(driver).await;
+                return false;
+            }
+            driver.pipeline.resume();
+            self.may_resume(message).await
+        })
+    }
+
     /// Waits until no commit is pending. Callers time out if their deadline passes in the meantime.
     pub(super) async fn await_commits(&self, driver: &Driver) {
         let _ = self.run("await commits", None, &mut self.running(), || driver.pipeline.settled()).await;
@@ -177,8 +192,7 @@ impl Cell {
         let call = if self.deactivate_if_unused() { None } else { self.context.begin_tick(placeholder) };
         self.end_use_if_only_ticks_wait();
         // The effects of the tick would be dropped, so it might never stop its timer.
-        let stores_nothing = self.context.known_driver().is_some_and(|driver| driver.readers.creation.is_prevented());
-        let Some(call) = call.filter(|_| !stores_nothing) else {
+        let Some(call) = call.filter(|_| self.context.beginning().is_active()) else {
             self.take_caller().reply.answer(Reply::empty());
             return InternalStep::Done;
         };

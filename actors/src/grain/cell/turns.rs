@@ -22,7 +22,7 @@ use super::user_code::{Execution, Handled, Interruption};
 use super::{AnyGrain, Cell, CellState, MAX_BURSTS, TaskExit, TaskStart};
 use crate::call::{Call, Envelope, GrainError, Origin, Reply, Running};
 use crate::grain::settings::OnPanic;
-use crate::persistence::{Caller, TurnEnd};
+use crate::persistence::{Caller, Driver, TurnEnd};
 use crate::runtime::sync::lock;
 use crate::telemetry::activity::Source;
 use crate::telemetry::observer;
@@ -142,6 +142,7 @@ impl<'c> Turns<'c> {
         // These are the checks of `proceed`.
         if let Some(message) = &self.message
             && !message.is_reserved()
+            && self.cell.context.beginning().is_active()
             && self
                 .cell
                 .context
@@ -164,8 +165,11 @@ impl<'c> Turns<'c> {
         };
         let Some(message) = &self.message else { return Break(cell.deactivate(&mut **grain).await) };
 
-        // Before a reserved message begins its turn, which cannot be put back.
-        if let Some(driver) = cell.context.known_driver().filter(|driver| !driver.pipeline.is_ready())
+        // Before a reserved message begins its turn, which cannot be put back. Until the grain is active, the checks
+        // of its phase read what is stored.
+        let is_active = cell.context.beginning().is_active();
+        let is_ready = |driver: &Driver| driver.pipeline.is_ready() && (is_active || driver.pipeline.is_settled());
+        if let Some(driver) = cell.context.known_driver().filter(|driver| !is_ready(driver))
             && !cell.prepare_turn(driver, message).await
         {
             return Continue(false);
@@ -173,6 +177,12 @@ impl<'c> Turns<'c> {
 
         // Before the lookup of an idempotency key, or the rejection would be stored.
         if message.origin.metadata.calling_job().is_some_and(|job| cell.reject_if_deleted(job)) {
+            return Continue(false);
+        }
+
+        if let Some(driver) = cell.context.known_driver().filter(|_| !is_active)
+            && !cell.begin_for(driver, message).await
+        {
             return Continue(false);
         }
 

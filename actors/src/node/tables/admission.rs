@@ -27,11 +27,9 @@
 //! A later part of an atomic call holds other grains, so it must not wait behind a call that has no permit. It passes
 //! the first parts of other atomic calls. Any other call begins at once, or is shed if its method is overloaded.
 //!
-//! An activation for background work has its own queue, if its grain is in `background_targets.rs`. The sender of a
-//! wake or of a durable topic's message puts it there, and a lookup passes that on to the owner. A member activates
-//! further grains for a backlog only while few of that kind wait for a permit. A member that does not host the kind
-//! sees only the time that activations take. Other activations are served newest first, so a new caller renews the
-//! request of one that waits.
+//! An activation waits with its [demand](gristmill_core::placement::demand), so one for background work has its own
+//! queue. A member activates further grains for a backlog only while few of that kind wait for a permit. A member that
+//! does not host the kind sees only the time that activations take.
 //!
 //! Permits do not limit the CPU. `system/cpu.rs` measures the scheduling delay, and `node/tables/cpu.rs` publishes
 //! whether calls are shed. A call checks that where it enters the member: in `request/delivery.rs`,
@@ -46,12 +44,14 @@ use gristmill_core::Timestamp;
 use gristmill_core::admission::{
     self as controller, Class, Decision, Grant, MethodId, PROBE_INTERVAL, WaiterId, WorkOutcome,
 };
+use gristmill_core::placement::demand::{self, Demand};
 use rustc_hash::FxBuildHasher;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::call::Deadline;
+use crate::node::Clock;
 use crate::runtime::clock::since_1970;
 use crate::runtime::sync::lock;
 use crate::runtime::tasks::spawn_boxed_on;
@@ -151,16 +151,16 @@ impl<'a> Work<'a> {
         }
     }
 
-    pub(crate) const fn activation(kind: &'a str, deadline: Option<Deadline>) -> Self {
-        Self { class: Class::Activation, ..Self::call(kind, Self::ACTIVATION, deadline) }
-    }
-
-    pub(crate) const fn background_activation(kind: &'a str) -> Self {
-        Self { class: Class::BackgroundActivation, ..Self::activation(kind, None) }
+    pub(crate) fn activation(kind: &'a str, demand: Demand, clock: Clock) -> Self {
+        let class = match demand.class() {
+            demand::Class::Caller => Class::Activation,
+            demand::Class::Background => Class::BackgroundActivation,
+        };
+        Self { class, ..Self::call(kind, Self::ACTIVATION, clock.deadline_of(demand)) }
     }
 
     pub(crate) const fn deactivation(kind: &'a str) -> Self {
-        Self { method: Self::DEACTIVATION, ..Self::background_activation(kind) }
+        Self { class: Class::BackgroundActivation, ..Self::call(kind, Self::DEACTIVATION, None) }
     }
 
     pub(crate) const fn background(kind: &'a str, method: &'a str) -> Self {

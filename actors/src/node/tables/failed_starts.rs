@@ -1,8 +1,8 @@
-//! The grains whose postponed `on_activate` has not succeeded.
+//! The grains that were dormant, and whose `on_activate` has not succeeded since.
 //!
-//! Placement regards such a grain as active, and so cannot report the failure. Its next activation therefore does not
-//! postpone the hook, unless its record has changed in between. The hook may then have succeeded on another member.
-#![cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only struct grains postpone their hooks"))]
+//! Placement regards such a grain as active, and so cannot report the failure. Its next activation therefore runs the
+//! hook at once, unless its record has changed in between. The hook may then have succeeded on another member.
+#![cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only struct grains are dormant"))]
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

@@ -11,6 +11,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use gristmill_core::RequestId;
+use gristmill_core::placement::demand::Trigger;
 use gristmill_core::request::{Failure, Request};
 use gristmill_messages::remote::RequestContext;
 use gristmill_messages::{ActivationId, ClusterIdentity, Payload, TopologyHash};
@@ -86,6 +87,7 @@ pub(crate) struct Unsent {
     pub(crate) name: SmolStr,
     pub(crate) data: Payload,
     pub(crate) context: Option<Arc<RequestContext>>,
+    pub(crate) trigger: Trigger,
     pub(crate) is_call: bool,
     /// It is a call with an idempotency key.
     pub(crate) is_keyed: bool,

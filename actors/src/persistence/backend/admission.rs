@@ -78,19 +78,16 @@ impl GrainBackend {
 
     /// Counts an operation of the code that runs on this thread.
     pub(in crate::persistence) fn count_running(&self, adapt: fn(Work<'_>) -> Work<'_>) -> AdmissionPermit {
-        if Running::is_grain() && !Running::has_activated() {
+        if Running::activation().is_some() {
             return self.admission().force_acquire(adapt(self.work_of_activation()));
         }
         let method = Running::method().map(|running| running.method).unwrap_or_default();
         self.admission().force_acquire(adapt(Work::call(&self.grain.kind, &method, Running::caller_deadline())))
     }
 
-    fn work_of_activation(&self) -> Work<'_> {
-        if self.node().background_targets.contains(&self.grain) {
-            Work::background_activation(&self.grain.kind)
-        } else {
-            Work::activation(&self.grain.kind, None)
-        }
+    /// The work of the activation that runs on this thread. Any other load counts as one without a deadline.
+    pub(crate) fn work_of_activation(&self) -> Work<'_> {
+        Work::activation(&self.grain.kind, Running::activation().unwrap_or_default(), self.node().clock)
     }
 
     /// Precedes the load of a state. It counts as a load, or all activations of a new member would begin at once.

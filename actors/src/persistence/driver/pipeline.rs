@@ -35,7 +35,7 @@ pub(crate) struct Pipeline {
     inner: Mutex<PipelineState>,
     /// Mirrors the machine's state, so that the cell can read it without the lock.
     is_closed: AtomicBool,
-    /// Mirrors whether there are earlier commits or a postponed hook, so that most turns begin without the lock.
+    /// Mirrors whether there are earlier commits, so that most turns begin without the lock.
     may_delay_turn: AtomicBool,
     /// Mirrors [`Machine::serves_from_memory`].
     serves_from_memory: AtomicBool,
@@ -60,7 +60,6 @@ pub(super) struct PipelineState {
     /// The grain has opened [`Rows`](crate::Rows).
     pub(super) has_collections: bool,
     pub(super) must_reload: bool,
-    pub(super) startup: Startup,
     /// That of the running turn. `None` if it has begun without admission.
     pub(super) permit: Option<TurnPermit>,
     /// The background work that waits for a permit.
@@ -70,16 +69,6 @@ pub(super) struct PipelineState {
     in_doubt: Box<[CommitWaiter]>,
     /// The bytes by which the machine's filter of idempotency keys has grown.
     pub(super) key_filter_memory: Option<OwnedSemaphorePermit>,
-}
-
-/// Whether the hooks of a struct grain have been [postponed](super::startup).
-#[derive(Clone, Copy, PartialEq, Eq)]
-#[cfg_attr(not(feature = "serde"), allow(dead_code, reason = "only struct grains postpone their hooks"))]
-pub(super) enum Startup {
-    Undecided,
-    Postponed,
-    /// The hooks cannot be postponed any more.
-    Required,
 }
 
 /// The messages with one name that wait for a permit. Their senders bound their number.
@@ -102,7 +91,6 @@ impl Pipeline {
             has_state: false,
             has_collections: false,
             must_reload: false,
-            startup: Startup::Undecided,
             permit: None,
             waiting: Vec::new(),
             subscriptions: None,
@@ -144,7 +132,7 @@ impl Pipeline {
         Some(self.lock().earlier.as_ref()?.subscribe())
     }
 
-    /// Whether the next turn need not wait for pending commits, a recovery or a postponed hook.
+    /// Whether the next turn need not wait for pending commits or a recovery.
     #[inline]
     pub(crate) fn is_ready(&self) -> bool {
         if !self.may_delay_turn.load(Ordering::Acquire) {
@@ -152,7 +140,7 @@ impl Pipeline {
         }
         let inner = self.lock();
         let is_full = inner.earlier.is_some() && inner.machine.is_full();
-        !is_full && !inner.machine.is_suspended() && inner.startup != Startup::Postponed
+        !is_full && !inner.machine.is_suspended()
     }
 
     pub(crate) fn has_record(&self) -> bool {
@@ -200,10 +188,6 @@ impl Pipeline {
     /// Whether the running turn deletes the grain.
     pub(crate) fn is_deleting(&self) -> bool {
         self.turn(|turn| turn.transaction.is_deletion()).unwrap_or(false)
-    }
-
-    pub(crate) fn is_start_postponed(&self) -> bool {
-        self.may_delay_turn.load(Ordering::Acquire) && self.lock().startup == Startup::Postponed
     }
 
     /// Whether the activation cannot recover from a failed commit, is stale, or has deleted its grain.
@@ -332,7 +316,7 @@ impl Pipeline {
 
     #[inline]
     fn update_mirrors(&self, inner: &PipelineState) {
-        self.may_delay_turn.store(inner.earlier.is_some() || inner.startup == Startup::Postponed, Ordering::Release);
+        self.may_delay_turn.store(inner.earlier.is_some(), Ordering::Release);
         self.serves_from_memory.store(inner.machine.serves_from_memory(), Ordering::Relaxed);
     }
 
@@ -347,31 +331,6 @@ impl Pipeline {
             earlier.send_replace(EarlierCommits::Failed);
         }
         self.notify_observers(&mut inner);
-    }
-
-    /// Ends the postponement of the hooks. The caller has to run `on_activate` now.
-    pub(crate) fn require_start(&self) {
-        let mut inner = self.lock();
-        inner.startup = Startup::Required;
-        self.update_mirrors(&inner);
-    }
-
-    /// Postpones the hooks. Returns `false` if a read is already waiting for them.
-    #[cfg(feature = "serde")]
-    pub(crate) fn postpone_start(&self) -> bool {
-        let mut inner = self.lock();
-        if inner.startup == Startup::Undecided {
-            inner.startup = Startup::Postponed;
-            self.update_mirrors(&inner);
-        }
-        inner.startup == Startup::Postponed
-    }
-
-    /// Postpones hooks that have run, because their effects were [dropped](super::creation).
-    pub(crate) fn postpone_start_again(&self) {
-        let mut inner = self.lock();
-        inner.startup = Startup::Postponed;
-        self.update_mirrors(&inner);
     }
 
     /// Sets the state that the grain has loaded.

@@ -17,7 +17,6 @@ use tokio::time::timeout;
 
 use super::Driver;
 use super::open_turn::OpenTurn;
-use super::pipeline::Startup;
 use super::subscriptions::SubscriptionCache;
 use crate::call::metadata::Values;
 use crate::call::{Envelope, GrainError, Origin, Reply, ReplyTo, ReservedReply};
@@ -112,6 +111,7 @@ impl Driver {
         &self,
         published: Published,
         state: SubscriberState,
+        is_active: bool,
     ) -> Result<Envelope, Result<Reply, GrainError>> {
         let cache = self.subscriptions();
         if let Some(position) = state.position {
@@ -119,14 +119,13 @@ impl Driver {
         }
         let mut inner = self.pipeline.lock();
         let trace = published.entry.trace.as_str().into();
-        let is_postponed = inner.startup == Startup::Postponed;
         let turn = inner.turn.get_or_insert_default();
         if let Some(refused) = published.refused_turn(&self.backend.grain) {
             turn.transaction.refusals = cache.take_refusals(refused);
         }
         let admission = match published.live {
             // The read of the subscription may end at any moment, and no handler can run before the hook.
-            Some(_) if is_postponed && !cache.is_unsubscribed(&published.topic.identity) => Ok(Admission::Early),
+            Some(_) if !is_active && !cache.is_unsubscribed(&published.topic.identity) => Ok(Admission::Early),
             Some(_) => Ok(cache.admit(published, &self.backend.grain)),
             None => published.admit(&self.backend.grain, state, wall_clock(), &mut turn.transaction),
         };

@@ -7,7 +7,6 @@ use std::sync::{Arc, OnceLock, Weak};
 use gristmill_core::request::Failure;
 use tokio::sync::{Notify, SetOnce};
 
-use super::creation::Creation;
 use super::job_hooks::JobHooks;
 
 /// The default is that of a trait grain, which has none. The flags are not boxed, because each call reads them.
@@ -19,7 +18,6 @@ pub(crate) struct Readers {
     has_ended: AtomicBool,
     /// A stream or a job has waited for the end of a turn.
     is_watched: AtomicBool,
-    pub(crate) creation: Creation,
     signals: Option<Box<Signals>>,
 }
 

@@ -61,7 +61,6 @@ async fn cancel(cluster: &ClusterContext, command: &Command) -> Result<u64, Stor
 }
 
 async fn delete(cluster: &ClusterContext, grain: ClusterIdentity, timeout: Duration) -> Result<(), FailedDeletion> {
-    let _background = cluster.current_node().background_targets.insert(&grain);
     let deleted = cluster.grain(&grain).own().deadline(timeout).delete_as(DeletionClass::Background).await;
     deleted.map_err(|error| FailedDeletion { grain, error: InspectError::from(error).to_string() })
 }

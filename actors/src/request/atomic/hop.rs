@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use gristmill_core::placement::demand::Trigger;
 use gristmill_core::request::{Failure, Unresolved};
 use gristmill_core::transaction::atomic::Stage;
 use gristmill_messages::{ClusterIdentity, Payload};
@@ -32,7 +33,7 @@ impl Hop {
     /// Waits until the grain has loaded. Unlike [`send`](Self::send), it leaves nothing in doubt if it is dropped.
     pub(crate) async fn locate(&self) -> Result<(), RequestError> {
         use Unresolved::{ActivationFailed, UnknownKind};
-        match self.0.look_up(Expect::Nothing).await {
+        match self.0.look_up(Expect::Nothing, Trigger::Call, None).await {
             // The caller repeats the attempt, so that no grain is held while it waits for a host.
             Err(AttemptError::Retryable(Failure::Unresolved(UnknownKind)))
                 if self.0.cluster.current_node().expects_host(&self.0.identity.kind) =>

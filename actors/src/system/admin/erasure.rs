@@ -11,7 +11,7 @@
 //! kind is deployed again. A member drops none in its first minute.
 //!
 //! # Related cleanup
-//! - `persistence/driver/creation.rs` and `startup.rs` keep a reader or a late message from recreating a deleted grain.
+//! - *core* `placement/beginning.rs` keeps a reader or a late message from recreating a deleted grain.
 //! - `system/storage/topic_cleanup.rs` removes unused topics.
 //! - `system/storage/unhosted.rs` reports kinds that have stored grains but no host.
 //! - `persistence/orphans.rs` removes the rows that version 0.1.1 has left for cancelled calls.

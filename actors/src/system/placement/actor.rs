@@ -11,7 +11,6 @@ use gristmill_messages::cluster::{ActivationRequest, DeactivationRequest, Topolo
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::{Instant, interval};
 
-use crate::call::reserved::BACKGROUND_LOOKUP;
 use crate::node::{Activator, Node, PeerRequest, PlacementMessage, refuse_unknown};
 use crate::runtime::tasks::{spawn_blocking, spawn_boxed};
 use crate::runtime::timer::Timer;
@@ -19,7 +18,7 @@ use crate::system::admin::request as admin_request;
 use crate::system::admin::request::AdminRequest;
 use crate::system::admin::timeouts::log_timeout;
 use crate::system::placement::Directory;
-use crate::system::placement::protocol::{DrainQuery, DrainRequest, DrainResponse};
+use crate::system::placement::protocol::{DrainQuery, DrainRequest, DrainResponse, LookupRequest};
 use crate::system::placement::transfer::FetchRequest;
 use crate::system::shutdown_status::answer_shutdown_status;
 
@@ -155,14 +154,10 @@ fn set_deadlines(node: &Arc<Node>, directory: &Directory) {
 
 fn receive(node: &Arc<Node>, directory: &Directory, request: PeerRequest) {
     if request.is::<ActivationRequest>() {
-        match request.decode() {
-            Ok(ActivationRequest { cluster_identity: Some(identity), request_id, .. })
-                if identity.validate().is_ok() =>
-            {
-                let target = (request_id == BACKGROUND_LOOKUP).then(|| node.background_targets.insert(&identity));
-                directory.locate_for(node, Arc::new(identity), request.with_target(target));
-            }
-            Ok(_) | Err(_) => refuse_unknown(node, request),
+        let (received, timeout) = request.timing();
+        match request.decode().ok().and_then(|it: LookupRequest| it.read(node.clock.at(received), timeout)) {
+            Some((identity, demand)) => directory.locate_for(node, Arc::new(identity), demand, request),
+            None => refuse_unknown(node, request),
         }
     } else if request.is::<DeactivationRequest>() {
         match request.decode::<DeactivationRequest>().map(|request| request.cluster_identity) {

@@ -14,6 +14,7 @@ use gristmill_core::placement::activations::internal::{
 };
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
 use gristmill_core::placement::deactivation::{Cause, Phase, Start};
+use gristmill_core::placement::demand::{Class, Demand};
 use gristmill_core::placement::moves::{DropCause, FetchReply, SealedParcel};
 use gristmill_core::placement::{DeactivationReason, Location, Unresolved, wire};
 use gristmill_core::request::NotDeliveredReason;
@@ -67,7 +68,9 @@ struct DirectoryState {
     kinds: FnvHashMap<KindName, Kind>,
     /// Local requests for an activation.
     locals: FnvHashMap<RequestId, LocalRequest>,
-    /// Peer requests for an activation, a confirmation or parcels.
+    /// Peer requests for an activation.
+    remotes: FnvHashMap<RequestId, (PeerRequest, Demand)>,
+    /// Peer requests for a confirmation or parcels.
     peers: FnvHashMap<RequestId, PeerRequest>,
     asked: ConfirmationRequests,
     drain_requests: Arc<Semaphore>,
@@ -85,14 +88,17 @@ struct ConfirmationRequests {
 
 struct LocalRequest {
     identity: Arc<ClusterIdentity>,
+    demand: Demand,
     reply: oneshot::Sender<Result<Location, Unresolved>>,
 }
 
 /// An action to perform after the lock is released.
 enum DeferredAction {
     Begin(Arc<dyn ActivationHandle>),
-    /// Like `Begin`, for a grain to which no message may come: it has a parcel, or its callers wait here.
+    /// Like `Begin`, for a grain to which no message may come, because it has a parcel.
     Resume(Arc<dyn ActivationHandle>),
+    /// A further request waits for the grain.
+    AddDemand(Arc<dyn ActivationHandle>, Demand),
     End(ActivationId, Cause),
     /// Like `End`, for a grain with a new owner. Its drain may still be queued, so it gets that cause first.
     EndMove(ActivationId, Cause),
@@ -116,6 +122,7 @@ impl Directory {
             out: Outbox::new(),
             kinds: kinds.into_iter().map(|kind| (kind.name().clone(), kind)).collect(),
             locals: FnvHashMap::default(),
+            remotes: FnvHashMap::default(),
             peers: FnvHashMap::default(),
             asked: ConfirmationRequests::default(),
             drain_requests: Arc::new(Semaphore::new(MAX_DRAIN_REQUESTS)),
@@ -146,7 +153,13 @@ impl Directory {
     }
 
     /// Answers a peer's request for an activation, which is started if there is none.
-    pub(super) fn locate_for(&self, node: &Arc<Node>, identity: Arc<ClusterIdentity>, peer: PeerRequest) {
+    pub(super) fn locate_for(
+        &self,
+        node: &Arc<Node>,
+        identity: Arc<ClusterIdentity>,
+        demand: Demand,
+        peer: PeerRequest,
+    ) {
         if !node.checks.may_activate() {
             peer.refuse(NotDeliveredReason::NotStarted, "it has not yet acquired ownership of its storage backend");
             return;
@@ -159,11 +172,11 @@ impl Directory {
         let request = node.request_id();
         self.with(node, |inner| {
             // Leaves room for confirmations, which these requests may be waiting for.
-            if inner.peers.len() >= MAX_PEER_MESSAGES / 2 {
+            if inner.remotes.len() >= MAX_PEER_MESSAGES / 2 {
                 peer.refuse(NotDeliveredReason::Overloaded, "too many activation requests are pending");
                 return Vec::new();
             }
-            inner.peers.insert(request, peer);
+            inner.remotes.insert(request, (peer, demand));
             inner.request(node, request, identity, Input::Requested)
         });
     }
@@ -230,6 +243,10 @@ impl Directory {
         for action in actions {
             match action {
                 DeferredAction::Begin(handle) | DeferredAction::Resume(handle) => handle.begin(),
+                DeferredAction::AddDemand(handle, demand) => {
+                    handle.add_demand(demand);
+                    handle.begin();
+                }
                 DeferredAction::End(activation, cause) | DeferredAction::EndMove(activation, cause) => {
                     // A cause that prevents turns cannot wait for its batch.
                     if cause.rule().phase >= Phase::LastTurn
@@ -325,6 +342,7 @@ impl Activator for Directory {
         &self,
         node: &Arc<Node>,
         identity: Arc<ClusterIdentity>,
+        demand: Demand,
         early: bool,
     ) -> (RequestId, oneshot::Receiver<Result<Location, Unresolved>>) {
         let (reply, located) = oneshot::channel();
@@ -334,7 +352,7 @@ impl Activator for Directory {
             return (request, located);
         }
         self.with(node, |inner| {
-            inner.locals.insert(request, LocalRequest { identity: Arc::clone(&identity), reply });
+            inner.locals.insert(request, LocalRequest { identity: Arc::clone(&identity), demand, reply });
             // A hosted actor reports a failed start only to the requests that wait here.
             if !early || inner.kinds.get(identity.kind.as_str()).is_none_or(Kind::is_hosted) {
                 return inner.request(node, request, identity, Input::Requested);
@@ -451,15 +469,26 @@ impl DirectoryState {
         identity: Arc<ClusterIdentity>,
         input: fn(RequestId, Arc<ClusterIdentity>) -> Input,
     ) -> Vec<DeferredAction> {
+        if self.activations.has_failed_arrivals()
+            && self.demand_of(request).is_some_and(|it| it.class() == Class::Caller)
+        {
+            self.activations.note_caller(node.clock.now(), &identity);
+        }
         let mut actions = self.step(node, input(request, Arc::clone(&identity)));
         if actions.is_empty()
-            && (self.peers.contains_key(&request) || self.locals.contains_key(&request))
+            && let Some(demand) = self.demand_of(request)
             && let Some(activation) = self.activations.of_identity(&identity)
             && self.activations.drain_reason(activation).is_none()
         {
-            actions.extend(node.activations.get(activation).map(DeferredAction::Resume));
+            actions.extend(node.activations.get(activation).map(|handle| DeferredAction::AddDemand(handle, demand)));
         }
         actions
+    }
+
+    /// `None` once the request is answered.
+    fn demand_of(&self, request: RequestId) -> Option<Demand> {
+        let local = self.locals.get(&request).map(|local| local.demand);
+        local.or_else(|| self.remotes.get(&request).map(|(_, demand)| *demand))
     }
 
     fn step(&mut self, node: &Arc<Node>, input: impl Into<InternalInput>) -> Vec<DeferredAction> {
@@ -514,7 +543,7 @@ impl DirectoryState {
         match effect {
             Effect::Spawn(location, identity) => return Some(self.spawn(node, location, identity)),
             Effect::Answer(request, answer) => {
-                if let Some(peer) = self.peers.remove(&request) {
+                if let Some((peer, _)) = self.remotes.remove(&request) {
                     let hash = node.view.load().topology().hash();
                     peer.answer(&wire::to_response(&answer, &node.me.address, hash));
                 } else if let Some(LocalRequest { reply, .. }) = self.locals.remove(&request) {
@@ -623,6 +652,9 @@ impl DirectoryState {
         }
         match self.open(node, context) {
             Ok(handle) => {
+                for demand in self.activations.waiters_of(activation).iter().filter_map(|it| self.demand_of(*it)) {
+                    handle.add_demand(demand);
+                }
                 node.activations.insert(activation, Arc::clone(&handle));
                 if moved.is_some() { DeferredAction::Resume(handle) } else { DeferredAction::Begin(handle) }
             }
@@ -703,6 +735,9 @@ fn new_activations(node: &Node, kinds: &[Kind]) -> Activations {
         }
         if kind.settings().has_on_deactivate {
             configure(InternalInput::PaceDrains(kind.name().clone()));
+        }
+        if let Some(timeout) = kind.settings().idle_after {
+            configure(InternalInput::SetIdleTimeout(kind.name().clone(), timeout));
         }
         if let Some(timeout) = kind.settings().deactivation_timeout {
             configure(InternalInput::SetDrainTimeout(kind.name().clone(), timeout));

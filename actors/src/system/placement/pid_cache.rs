@@ -5,19 +5,20 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use fnv::FnvHashMap;
+use gristmill_core::placement::demand::Demand;
 use gristmill_core::placement::pid_cache::{Config, Effect, Input, Lookups};
 use gristmill_core::placement::{Location, Rendezvous, Unresolved, wire};
 use gristmill_core::topology::Topology;
 use gristmill_core::{Member, Outbox, RequestId};
-use gristmill_messages::cluster::{ActivationRequest, ActivationResponse, ActivationTerminated};
+use gristmill_messages::cluster::{ActivationResponse, ActivationTerminated};
 use gristmill_messages::remote::SystemActor;
 use gristmill_messages::{ActivationEpoch, ClusterIdentity, MemberId};
 use gristmill_transport::Lane;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
 
-use super::protocol::{Deactivation, Deactivations};
-use crate::call::reserved::{BACKGROUND_LOOKUP, TOPIC_KIND};
+use super::protocol::{Deactivation, Deactivations, LookupRequest};
+use crate::call::reserved::TOPIC_KIND;
 use crate::node::{DeliveryMessage, Node, PeerRequest, Pid, PidCacheMessage, PlacementMessage, refuse_unknown};
 use crate::runtime::timer::deadline_in;
 use crate::telemetry::event::ClusterEvent;
@@ -60,14 +61,15 @@ impl Actor for PidCacheActor {
         state: &mut PidCacheState,
     ) -> Result<(), ActorProcessingErr> {
         match message {
-            PidCacheMessage::Resolve(request, identity, reply) => {
+            PidCacheMessage::Resolve(request, identity, demand, reply) => {
                 // It may have been resolved while this message waited.
                 if let Some(place) = state.node.pids.get(identity.stable_hash(), &identity) {
                     drop(reply.send(Ok(place.pid.clone())));
                     return Ok(());
                 }
                 state.waiting.insert(request, reply);
-                state.step(&myself, Input::Missed(request, identity));
+                state.lookups.missed(request, identity, demand, &mut state.out);
+                state.perform_all(&myself, demand);
             }
             PidCacheMessage::Withdraw(request, identity) => {
                 if state.waiting.remove(&request).is_some() {
@@ -147,22 +149,27 @@ impl PidCacheState {
     }
 
     fn step(&mut self, myself: &ActorRef<PidCacheMessage>, input: Input) {
+        self.lookups.handle(input, &mut self.out);
+        self.perform_all(myself, Demand::default());
+    }
+
+    /// `demand` is that of the miss, which is the only input that causes a lookup.
+    fn perform_all(&mut self, myself: &ActorRef<PidCacheMessage>, demand: Demand) {
         let mut out = std::mem::take(&mut self.out);
-        self.lookups.handle(input, &mut out);
         for effect in out.drain_effects() {
-            self.perform(myself, effect);
+            self.perform(myself, effect, demand);
         }
         self.out = out;
     }
 
-    fn perform(&mut self, myself: &ActorRef<PidCacheMessage>, effect: Effect) {
+    fn perform(&mut self, myself: &ActorRef<PidCacheMessage>, effect: Effect, demand: Demand) {
         match effect {
             Effect::Resolve(lookup, identity, owner) => {
                 let node = Arc::clone(&self.node);
                 let myself = myself.clone();
                 tokio::spawn(async move {
                     // This node may have become the owner after the request checked the topology.
-                    let result = request_activation(&node, &owner, &identity).await;
+                    let result = request_activation(&node, &owner, &identity, demand).await;
                     drop(myself.cast(PidCacheMessage::LookedUp(lookup, identity, result)));
                 });
             }
@@ -208,20 +215,24 @@ pub(super) async fn request_activation(
     node: &Arc<Node>,
     owner: &Member,
     identity: &Arc<ClusterIdentity>,
+    demand: Demand,
 ) -> Result<Location, Unresolved> {
     match node.parts() {
         Some(parts) if owner.id == node.me.id => {
-            let (_, located) = parts.directory.locate(node, Arc::clone(identity), false);
+            let (_, located) = parts.directory.locate(node, Arc::clone(identity), demand, false);
             located.await.unwrap_or(Err(Unresolved::ShuttingDown))
         }
-        _ => ask_owner(node, owner, identity).await,
+        _ => ask_owner(node, owner, identity, demand).await,
     }
 }
 
-async fn ask_owner(node: &Node, owner: &Member, identity: &ClusterIdentity) -> Result<Location, Unresolved> {
-    let topology_hash = node.view.load().topology().hash().get();
-    let request_id = if node.background_targets.contains(identity) { BACKGROUND_LOOKUP } else { "" }.into();
-    let request = ActivationRequest { cluster_identity: Some(identity.clone()), request_id, topology_hash };
+async fn ask_owner(
+    node: &Node,
+    owner: &Member,
+    identity: &ClusterIdentity,
+    demand: Demand,
+) -> Result<Location, Unresolved> {
+    let request = LookupRequest::new(identity, demand, node.view.load().topology().hash(), node.clock.now());
     let deadline = deadline_in(node.config.request_timeout);
     let asked = node.peers.ask(owner, Lane::Control, SystemActor::Placement, &request, deadline).await;
     let response: ActivationResponse = asked.map_err(|error| Unresolved::Unreachable(error.to_string()))?;

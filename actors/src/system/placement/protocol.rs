@@ -1,21 +1,56 @@
-//! The messages for the handover of many grains: see `proto/internal/placement.proto`.
+//! The messages for lookups, and for the handover of many grains: see `proto/internal/placement.proto`.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use gristmill_core::Timestamp;
 use gristmill_core::placement::activations::internal::{
     ConfirmationDetails, EndedGrains, MergeReport, Precedence, Standing,
 };
+use gristmill_core::placement::demand::{Class, Demand, Trigger};
 use gristmill_core::placement::handover::Confirmation;
 use gristmill_core::placement::{DeactivationReason, Location};
-use gristmill_messages::cluster::TopologyConfirmation;
-use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId};
+use gristmill_messages::cluster::{ActivationRequest, TopologyConfirmation};
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash};
 
-use crate::call::schema::placement::{ConfirmationExtension, Stopped};
+use crate::call::schema::placement::{ConfirmationExtension, LookupExtension, Stopped};
 pub(super) use crate::call::schema::placement::{Deactivations, DrainRequest, DrainResponse};
 use crate::system::extended::Extended;
 use crate::system::shutdown_status::STATUS_QUERY;
+
+/// A longer timeout of a peer counts as none.
+const MAX_TIMEOUT: Duration = Duration::from_hours(24);
+
+/// The `request_id` of a lookup for background work. Any other lookup has none.
+const BACKGROUND: &str = "+background";
+
+pub(super) type LookupRequest = Extended<ActivationRequest, LookupExtension>;
+
+impl LookupRequest {
+    pub(super) fn new(grain: &ClusterIdentity, demand: Demand, topology: TopologyHash, now: Timestamp) -> Self {
+        let request_id = match demand.class() {
+            Class::Caller => String::new(),
+            Class::Background => BACKGROUND.into(),
+        };
+        let timeout = demand.deadline().map(|(end, _)| end.since(now));
+        let timeout_micros = Some(timeout.and_then(|timeout| timeout.as_micros().try_into().ok()).unwrap_or(u64::MAX));
+        let message =
+            ActivationRequest { cluster_identity: Some(grain.clone()), request_id, topology_hash: topology.get() };
+        Self { message, extension: LookupExtension { timeout_micros } }
+    }
+
+    /// `None` if it is malformed. `own_timeout` is that of the request itself.
+    pub(super) fn read(self, received: Timestamp, own_timeout: Option<Duration>) -> Option<(ClusterIdentity, Demand)> {
+        let grain = self.message.cluster_identity.filter(|grain| grain.validate().is_ok())?;
+        let trigger = if self.message.request_id == BACKGROUND { Trigger::BackgroundLookup } else { Trigger::Lookup };
+        let timeout = self.extension.timeout_micros.map(Duration::from_micros).or(own_timeout);
+        let timeout = timeout.filter(|timeout| *timeout <= MAX_TIMEOUT);
+        let demand = Demand::new(trigger);
+        Some((grain, timeout.map_or(demand, |timeout| demand.until(received + timeout, timeout))))
+    }
+}
 
 pub(super) type ConfirmationResponse = Extended<TopologyConfirmation, ConfirmationExtension>;
 
@@ -154,6 +189,32 @@ mod tests {
             identity: Arc::new(ClusterIdentity::new("greeter", name)),
             reason: DeactivationReason::OwnershipMoved,
         }
+    }
+
+    fn received(request: &impl Message) -> Option<Demand> {
+        let request = LookupRequest::decode(request.encode_to_vec().as_slice()).unwrap();
+        Some(request.read(Timestamp::from_millis(100), Some(Duration::from_secs(5)))?.1)
+    }
+
+    fn demand(trigger: Trigger, begin: u64, end: u64) -> Demand {
+        Demand::new(trigger).until(Timestamp::from_millis(end), Duration::from_millis(end - begin))
+    }
+
+    #[test]
+    fn lookup_carries_its_demand() {
+        let grain = ClusterIdentity::new("greeter", "alice");
+        let send = |demand| LookupRequest::new(&grain, demand, TopologyHash::default(), Timestamp::from_millis(7_000));
+        let urgent = send(demand(Trigger::Lookup, 6_900, 7_300));
+        assert_eq!(received(&urgent), Some(demand(Trigger::Lookup, 100, 400)));
+        assert_eq!(received(&urgent.message), Some(demand(Trigger::Lookup, 100, 5_100)), "as from version 0.1.5");
+
+        assert_eq!(received(&send(Demand::default())), Some(Demand::default()));
+
+        let background = Demand::new(Trigger::BackgroundLookup);
+        let released = ActivationRequest::decode(send(background).encode_to_vec().as_slice()).unwrap();
+        assert_eq!(released.request_id, "+background");
+        assert_eq!(received(&released), Some(background));
+        assert_eq!(received(&ActivationRequest::default()), None);
     }
 
     #[test]

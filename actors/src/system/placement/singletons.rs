@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use gristmill_core::Member;
 use gristmill_core::departure::Activity;
+use gristmill_core::placement::demand::Demand;
 use gristmill_core::singleton::SingletonBackoff;
 use gristmill_messages::{ClusterIdentity, logging};
 use tokio::sync::Notify;
@@ -82,7 +83,7 @@ impl Singleton<'_> {
         let mut backoff = self.backoff(owner);
         let mut started = None;
         while !self.node.departure.has_stopped_serving() {
-            match request_activation(self.node, owner, &self.grain).await {
+            match request_activation(self.node, owner, &self.grain, Demand::default()).await {
                 Ok(location) if owner.id == self.node.me.id || started == Some(location) => {}
                 Ok(location) => started = self.start().await.then_some(location),
                 Err(failure) => {
@@ -101,7 +102,7 @@ impl Singleton<'_> {
         }
     }
 
-    /// An owner that does not declare the singleton postpones its hooks. Returns whether the request was sent.
+    /// On an owner that does not declare it, a singleton stays dormant. Returns whether the request was sent.
     async fn start(&self) -> bool {
         let cluster = ClusterContext::new(Arc::clone(self.node));
         let grain = GrainRef::for_one_call(cluster, ClusterIdentity::clone(&self.grain));

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use gristmill_core::placement::demand::Demand;
 use gristmill_core::request::NotDeliveredReason;
 use gristmill_messages::{ActivationId, ClusterIdentity, Payload};
 use gristmill_transport::{IncomingRequest, Lane, Outcome, Peer};
@@ -65,7 +66,7 @@ fn locate_at_once(node: &Arc<Node>, grain: Arc<ClusterIdentity>) -> Option<Activ
         return None;
     }
     let directory = &node.parts()?.directory;
-    let (request, mut located) = directory.locate(node, grain, true);
+    let (request, mut located) = directory.locate(node, grain, Demand::default(), true);
     let Ok(located) = located.try_recv() else {
         directory.withdraw(node, request);
         return None;

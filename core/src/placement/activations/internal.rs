@@ -29,6 +29,8 @@ pub enum InternalInput {
     Public(Input),
     /// Replaces the [default drain timeout](super::Config::drain_timeout) for a kind.
     SetDrainTimeout(KindName, Duration),
+    /// The time without a caller after which a grain that cannot start no longer affects readiness.
+    SetIdleTimeout(KindName, Duration),
     /// Lets this node activate all identities of a kind, whichever member owns them. It precedes any topology.
     AddLocalKind(KindName),
     /// Begins to drain the grains of a kind before the others, so that their handover does not queue behind the commits

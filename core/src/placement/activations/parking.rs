@@ -57,11 +57,14 @@ impl Activations {
         out: &mut ActivationsOut,
     ) {
         let reason = *end.as_ref().unwrap_or(&DeactivationReason::OwnershipMoved);
-        let failure = if let Err(Unresolved::ActivationFailed(cause)) = &end { Some(cause.clone()) } else { None };
+        let failure = match &end {
+            Err(Unresolved::ActivationFailed(cause) | Unresolved::Unavailable(cause)) => Some(cause.clone()),
+            _ => None,
+        };
         let Some(slot) = self.end_activation(now, activation, end, out) else { return };
         // A hosted actor also fails to start if it is drained meanwhile.
         if let Some(cause) = failure.filter(|_| slot.state == SlotState::Activating) {
-            self.arrivals.fail(&slot, cause);
+            self.arrivals.fail(now, &slot, cause);
         }
         let epoch = if slot.has_started() { slot.location(self.me).epoch } else { ActivationEpoch::default() };
         self.table.insert(slot.hash, activation, Arc::clone(&slot.identity), epoch, SlotState::Parked { reason });

@@ -1,7 +1,9 @@
 use super::*;
-use crate::KindName;
+use crate::placement::demand::Trigger;
 use crate::topology::Topology;
+use crate::{KindName, Timestamp};
 use alloc::vec;
+use core::time::Duration;
 use gristmill_messages::{ActivationEpoch, ActivationId};
 
 const OWNER: MemberId = MemberId::new(1);
@@ -54,6 +56,26 @@ fn looked_up(id: u64, result: Result<Location, Unresolved>) -> Input {
 
 fn answer(request: u64, answer: Result<Location, Unresolved>) -> Effect {
     Effect::Answer(RequestId::new(request), answer)
+}
+
+#[test]
+fn shared_lookup_is_repeated_only_for_another_sort_of_demand() {
+    let mut lookups = started(Config::default());
+    let mut requests = (1..).map(RequestId::new);
+    let mut asks = |trigger, begin: u64, timeout: u64| {
+        let demand =
+            Demand::new(trigger).until(Timestamp::from_millis(begin + timeout), Duration::from_millis(timeout));
+        let mut out = Outbox::new();
+        lookups.missed(requests.next().unwrap(), alice(), demand, &mut out);
+        out.drain_effects().inspect(|effect| assert_eq!(*effect, resolve(1))).count() == 1
+    };
+    assert!(asks(Trigger::Lookup, 0, 5_000));
+    assert!(!asks(Trigger::Lookup, 100, 5_000));
+    assert!(asks(Trigger::Lookup, 200, 500), "a more urgent caller");
+    assert!(asks(Trigger::BackgroundLookup, 300, 5_000), "work that must not be shed");
+    assert!(!asks(Trigger::BackgroundLookup, 400, 5_000));
+    assert_eq!(handle(&mut lookups, looked_up(1, Ok(location()))).len(), 6);
+    assert_eq!(handle(&mut lookups, looked_up(1, Ok(location()))), []);
 }
 
 // proves VA-3.1

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::BoxFuture;
+use gristmill_core::placement::beginning::Step;
 use gristmill_core::transaction::job::is_for_jobs;
 use gristmill_core::transaction::{Snapshot, StoredCall};
 use gristmill_storage::StorageError;
@@ -67,13 +68,7 @@ impl Changes {
     async fn start(&self, context: &GrainContext) -> Result<(), GrainError> {
         let Activation { definition, driver, view, .. } = &*self.activation;
         let parcel = context.arrived_parcel();
-        // A grain that has moved resumes without a caller.
-        let loaded = if definition.has_hooks() && parcel.is_none() {
-            let Some(loaded) = self.load_or_postpone(context).await? else { return Ok(()) };
-            loaded
-        } else {
-            activate(definition, context, driver).await?
-        };
+        let Some(loaded) = self.load_for_hook(context).await? else { return Ok(()) };
         if let Some(parcel) = &parcel {
             self.activation.unpack(parcel, loaded.scope())?;
         }
@@ -106,17 +101,15 @@ impl Changes {
             (None, Some(view), Some(jobs)) if is_for_jobs(call.name()) => {
                 return jobs.handle(&call, view).map(Dispatch::Done);
             }
-            (_, None, _) if definition.has_hooks() => return self.receive_while_postponed(&call).map(Dispatch::Done),
+            (_, None, _) if definition.has_hooks() => return self.receive_too_early(&call).map(Dispatch::Done),
             _ => {
                 let member = context.cluster().address().as_str();
                 return Err(GrainError::unknown_call(context.identity(), member, call.name()));
             }
         };
-        if !call.envelope().origin.metadata.is_implicit() {
-            driver.readers.creation.allow();
-            if driver.readers.creation.is_prevented() {
-                return self.receive_while_postponed(&call).map(Dispatch::Done);
-            }
+        // A durable call or a message of a topic has made no demand yet.
+        if context.demand(call.envelope()) != Step::Serve {
+            return self.receive_too_early(&call).map(Dispatch::Done);
         }
         let is_own = |sent: &StoredCall| sent.sender.as_ref() == Some(context.identity());
         method.check_caller(|| {
@@ -206,7 +199,7 @@ impl Changes {
         let Activation { driver, context, .. } = &*self.activation;
         self.activation.note_change(&*state);
         let mut stores_nothing = is_implicit && self.has_nothing_to_store(is_write_behind, current, &*state);
-        if is_implicit && !stores_nothing && driver.prevent_creation() {
+        if is_implicit && !stores_nothing && context.prevent_creation() {
             drop(driver.pipeline.turn(std::mem::take::<OpenTurn>));
             stores_nothing = true;
         }

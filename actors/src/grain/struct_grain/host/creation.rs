@@ -1,5 +1,12 @@
-//! Which reads may create their grain. The [driver](crate::persistence::Driver::prevent_creation) enforces that.
+//! Which reads may [create](gristmill_core::placement::demand::Creation) their grain.
+//!
+//! A follower or an `EventSource` forbids that if the grain was stored at an earlier opening, or if it was waiting for
+//! an item at the deletion. This has an effect only on struct grains with a stored state.
+//!
+//! With `Kind::create_on_read(false)`, a read of a missing grain runs no hook. The exception is an `on_activate` that
+//! has failed for a change of a new grain, which a read repeats.
 
+use gristmill_core::placement::demand::Trigger;
 use gristmill_core::stream::Pull;
 use gristmill_messages::Payload;
 
@@ -18,10 +25,15 @@ impl Activation {
         opened
     }
 
-    /// Whether the hooks, ticks and presence calls that this read causes may create the grain.
     #[inline]
-    pub(super) fn may_create(&self, read: &Envelope) -> bool {
-        !self.needs_record(read) && !read.origin.metadata.must_not_create()
+    pub(super) fn trigger_of_read(&self, read: &Envelope) -> Trigger {
+        if self.needs_record(read) || read.origin.metadata.must_not_create() {
+            Trigger::ReadOfExisting
+        } else if read.origin.metadata.is_own() || read.is_awaited_by(self.context.identity()) {
+            Trigger::OwnRead
+        } else {
+            Trigger::Read
+        }
     }
 
     /// Whether this read fails with [`not_found`].

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use gristmill_core::placement::beginning::{Beginning, Step};
 use gristmill_core::placement::deactivation::{Cause, Ending, Memory, Phase, Start, Unsaved};
+use gristmill_core::placement::demand::Demand;
 use gristmill_core::placement::memory::{MemoryUse, Reclaim};
 use gristmill_core::request::NotDeliveredReason;
 use gristmill_core::transaction::IdempotencyKey;
@@ -105,13 +107,7 @@ impl StructHandle {
     /// Does what cannot wait for the mailbox. Returns `false` if the message is answered.
     #[inline]
     fn admit(&self, envelope: &mut Envelope) -> bool {
-        if envelope.is_reserved() {
-            return self.admit_reserved(envelope);
-        }
-        if !envelope.origin.metadata.is_implicit() {
-            self.activation.driver.readers.creation.allow();
-        }
-        true
+        !envelope.is_reserved() || self.admit_reserved(envelope)
     }
 
     #[inline(never)]
@@ -121,10 +117,7 @@ impl StructHandle {
         {
             jobs.arrived(envelope);
         }
-        if envelope.wraps_method() || envelope.is(Reserved::Start) && !envelope.starts_without_creating() {
-            self.activation.driver.readers.creation.allow();
-        }
-        let has_started = self.activation.view.initialized();
+        let has_started = self.activation.context.beginning().is_active();
         let answer = match self.check_keyed_caller(envelope) {
             Err(denial) => Err(denial),
             Ok(()) if envelope.is(Reserved::Probe) => self.cell.answer_probe(envelope),
@@ -186,40 +179,22 @@ impl StructHandle {
         if self.cell.has_reached(Phase::Draining) && self.activation.driver.pipeline.turn(|_| ()).is_none() {
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         }
-        let creation = &self.activation.driver.readers.creation;
-        let may_create = self.activation.may_create(&envelope);
-        if !may_create {
-            creation.mark_unwanted();
-        } else if !envelope.origin.metadata.is_own() && !envelope.is_awaited_by(self.identity()) {
-            creation.allow();
-            if creation.is_prevented() {
+        match self.activation.context.demand_as(self.activation.trigger_of_read(&envelope), &envelope) {
+            Step::Serve | Step::Check => {}
+            Step::Wait => self.cell.begin(),
+            Step::Start if !self.activation.context.beginning().update(Beginning::request_start) => {}
+            Step::Start => {
+                let mut start = Envelope::start();
+                start.origin.metadata.set_implicit();
+                self.activation.driver.enqueue_hint(start);
+            }
+            Step::Restart => {
                 // This ends the activation, so that the retry reaches the next one.
-                self.activation.driver.request_start();
+                self.activation.driver.enqueue_hint(Envelope::start());
                 return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
             }
         }
-        if !self.activation.view.initialized() {
-            if self.activation.definition.has_hooks() {
-                self.request_start(may_create);
-            }
-            self.cell.begin();
-        }
         self.activation.start_read(envelope, method, limit)
-    }
-
-    fn request_start(&self, may_create: bool) {
-        if may_create {
-            self.activation.driver.request_start();
-            return;
-        }
-        if self.activation.has_queued_start.swap(true, Ordering::Relaxed) {
-            return;
-        }
-        // The start stays postponed until the record is loaded, so that the hook cannot create the grain.
-        let mut start = Envelope::start();
-        start.origin.metadata.forbid_creation();
-        // It is rejected only if the activation is ending.
-        drop(self.cell.deliver_late(start));
     }
 }
 
@@ -227,6 +202,10 @@ impl StructHandle {
 impl ActivationHandle for StructHandle {
     fn identity(&self) -> &Arc<ClusterIdentity> {
         self.cell.identity()
+    }
+
+    fn add_demand(&self, demand: Demand) {
+        self.cell.add_demand(demand);
     }
 
     fn begin(&self) {

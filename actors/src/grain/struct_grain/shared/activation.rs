@@ -21,8 +21,6 @@ pub(crate) struct Activation {
     pub(crate) view: SetOnce<Box<dyn AnyView>>,
     /// A read has arrived since the last sweep.
     pub(crate) was_read: AtomicBool,
-    /// A read has put the message into the mailbox that runs the postponed hooks.
-    pub(crate) has_queued_start: AtomicBool,
     pub(crate) reads_in_flight: AtomicUsize,
     /// The revision of the latest unsaved change whose flush must wake the jobs, or 0.
     pub(crate) waking_revision: AtomicU64,
@@ -57,7 +55,6 @@ impl Activation {
             services,
             view: SetOnce::new(),
             was_read: AtomicBool::new(false),
-            has_queued_start: AtomicBool::new(false),
             reads_in_flight: AtomicUsize::new(0),
             waking_revision: AtomicU64::new(0),
             move_check: MoveCheck::default(),

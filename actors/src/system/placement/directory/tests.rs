@@ -61,7 +61,9 @@ impl DirectoryFixture {
     fn locate(&self, kind: &str) -> tokio::task::JoinHandle<Option<Result<Location, Unresolved>>> {
         let node = Arc::clone(&self.node);
         let identity = Arc::new(ClusterIdentity::new(kind, "a"));
-        tokio::spawn(async move { node.parts().unwrap().directory.locate(&node, identity, false).1.await.ok() })
+        tokio::spawn(async move {
+            node.parts().unwrap().directory.locate(&node, identity, Demand::default(), false).1.await.ok()
+        })
     }
 
     async fn timer(&mut self) -> SetTimer {
@@ -122,7 +124,7 @@ async fn drained_grains_do_not_pile_up_in_the_run_queue() {
     directory.step(node, fixture.topology(1, &["moves", "stays"], &[]));
     for name in 0..GRAINS {
         let identity = Arc::new(ClusterIdentity::new("moves", name.to_string()));
-        directory.locate(node, identity, false).1.await.unwrap().unwrap();
+        directory.locate(node, identity, Demand::default(), false).1.await.unwrap().unwrap();
     }
 
     directory.step(node, fixture.topology(2, &["stays"], &["moves"]));

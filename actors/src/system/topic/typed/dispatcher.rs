@@ -188,7 +188,6 @@ async fn deliver(cluster: &ClusterContext, topic: &ClusterIdentity, delivery: &D
         Err(error) => return delivery.unread(error.to_string()),
     };
 
-    let _background = cluster.current_node().background_targets.insert(&delivery.subscription.grain);
     delivery.report(&calls, call_handlers(cluster, &delivery.subscription.grain, &calls).await)
 }
 

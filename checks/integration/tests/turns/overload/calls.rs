@@ -79,7 +79,75 @@ async fn assert_recovery(form: Form, factor: f64) {
     outcomes.only(|it| it.sent >= recovered).assert_success(99);
 }
 
-/// The activations of a burst keep waiting after their callers have gone.
+/// Offers a multiple of the loads that the database can serve, from the member or from a client.
+async fn assert_first_calls_are_shed(form: Form, is_remote: bool, factor: f64) {
+    const CALLERS: u32 = 20;
+
+    let mut fixture = Fixture::start(SLOW_LOADS).await;
+    let caller = if is_remote { fixture.cluster.add_client().await } else { 0 };
+    sleep(5 * SECOND).await;
+    let load = Load::new(&fixture, form, 1).await.on(fixture.cluster.member(caller).context());
+    let began = Instant::now();
+    let peak = load.closed_loop(CALLERS, 20).await.successes().count() as f64 / began.elapsed().as_secs_f64();
+
+    let began = Instant::now();
+    let outcomes = load.open_loop(factor * peak, sleep(RAMP + MEASUREMENT)).await;
+    let goodput = outcomes.goodput(began + RAMP, MEASUREMENT) / peak;
+    println!("{form:?}: goodput is {:.0} % at {factor} times the peak of {peak:.0}/s: {outcomes}", 100.0 * goodput);
+    assert!(goodput >= 0.8, "goodput has collapsed");
+    assert!(100 * outcomes.shed().count() >= 95 * outcomes.failures().count(), "too few failures are `Overloaded`");
+    assert!(median_latency(outcomes.shed()) < SECOND, "calls are shed too late");
+}
+
+#[tokio::test(start_paused = true)]
+async fn first_reads_are_shed_at_2x() {
+    assert_first_calls_are_shed(Form::FirstRead, false, 2.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "drill"]
+async fn remote_first_calls_without_a_key_are_shed_at_10x() {
+    assert_first_calls_are_shed(Form::FirstPlain, true, 10.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "long"]
+async fn first_calls_that_only_load_are_shed_at_10x() {
+    assert_first_calls_are_shed(Form::FirstRead, false, 10.0).await;
+    assert_first_calls_are_shed(Form::FirstRead, true, 10.0).await;
+    assert_first_calls_are_shed(Form::FirstInMailbox, true, 10.0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn first_read_passes_a_batch_with_a_long_timeout() {
+    let fixture = Fixture::start(SLOW_LOADS).await;
+    let batch = join_all((0..2_000).map(async |number| fixture.counter(number).count().deadline(60 * SECOND).await));
+    let interactive = async {
+        sleep(SECOND).await;
+        // The second grain already waits in the batch's queue.
+        tokio::try_join!(
+            fixture.counter(5_000).count().deadline(3 * SECOND).into_future(),
+            fixture.counter(1_500).count().deadline(3 * SECOND).into_future(),
+        )
+    };
+    let (batch, interactive) = tokio::join!(batch, interactive);
+    assert_eq!(interactive, Ok((0, 0)));
+    assert_eq!(batch.iter().flatten().count(), 2_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn first_read_with_a_short_timeout_passes_a_burst() {
+    let fixture = Fixture::start(SLOW_LOADS).await;
+    let burst = join_all((0..1_100).map(async |number| fixture.counter(number).count().await));
+    let urgent = join_all((0..20).map(async |number| {
+        sleep((6 + number) * SECOND / 20).await;
+        fixture.counter(5_000 + number).count().deadline(SECOND).await
+    }));
+    let (burst, urgent) = tokio::join!(burst, urgent);
+    assert_eq!([burst.iter().flatten().count(), urgent.iter().flatten().count()], [1_100, 20]);
+}
+
+/// The callers of a burst have gone.
 #[tokio::test(start_paused = true)]
 async fn retry_does_not_wait_behind_abandoned_activations() {
     const READS: u32 = 4_000;

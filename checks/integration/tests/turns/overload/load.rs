@@ -30,6 +30,12 @@ pub(super) enum Form {
     First,
     /// The same, with a timeout of one second.
     UrgentFirst,
+    /// A read that activates its grain.
+    FirstRead,
+    /// A change without a key that activates its grain.
+    FirstPlain,
+    /// The same for a method of a trait grain that writes nothing.
+    FirstInMailbox,
     /// Two keyed changes at once, which activate their grain. It succeeds if one of them does.
     FirstPair,
     /// An atomic call that activates its two grains.
@@ -68,6 +74,7 @@ impl Load {
         let saver = |number: u32| SaverClient::new(&context, number.to_string());
         match form {
             Form::First | Form::UrgentFirst | Form::FirstPair | Form::FirstAtomic | Form::Hot => {}
+            Form::FirstRead | Form::FirstPlain | Form::FirstInMailbox => {}
             Form::Worker => prepare(grains, async |number| fixture.worker(number).is_done().await).await,
             Form::Save => prepare(grains, async |number| saver(number).count().await.map_err(CallError::Failed)).await,
             // A part costs more without a record, as in `FirstAtomic`.
@@ -75,6 +82,11 @@ impl Load {
             _ => prepare(grains, async |number| fixture.counter(number).count().await).await,
         }
         Self { context, form, grains, next_id: Cell::new(0) }
+    }
+
+    /// Sends the calls from another node.
+    pub(super) fn on(self, context: &ClusterContext) -> Self {
+        Self { context: context.clone(), ..self }
     }
 
     pub(super) async fn burst(&self, calls: u32) -> Outcomes {
@@ -111,6 +123,7 @@ impl Load {
         let id = self.next_id.replace(self.next_id.get() + 1);
         let grain = match form {
             Form::First | Form::UrgentFirst | Form::FirstPair => id,
+            Form::FirstRead | Form::FirstPlain | Form::FirstInMailbox => id,
             Form::FirstAtomic => 2 * id,
             Form::Hot => 0,
             Form::Atomic => 2 * target % grains,
@@ -131,10 +144,12 @@ impl Form {
         let key = id.to_string();
         let result: Result<(), CallError> = match self {
             Self::Keyed | Self::First | Self::Hot => counter.add(id).once(key).await,
-            Self::Plain => counter.add(id).await,
+            Self::Plain | Self::FirstPlain => counter.add(id).await,
+            Self::FirstRead => counter.count().await.map(drop),
             Self::UrgentFirst => counter.add(id).once(key).deadline(SECOND).await,
             Self::Worker => WorkerClient::new(context, grain.to_string()).add(id).await,
             Self::Save => return SaverClient::new(context, grain.to_string()).add(id).await,
+            Self::FirstInMailbox => return SaverClient::new(context, grain.to_string()).count().await.map(drop),
             Self::Slow(time) => counter.add_slowly(id, time).once(key).await,
             Self::Durable => counter.add_and_send(id).once(key).await,
             Self::FirstPair => {

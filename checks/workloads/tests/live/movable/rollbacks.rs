@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use gristmill::monitoring::Unhealthy;
-use gristmill::{Cluster, ClusterActor, MemoryNetwork, Shutdown};
+use gristmill::{CallError, Cluster, ClusterActor, ErrorCode, GrainError, MemoryNetwork, Shutdown};
 use serde::{Deserialize, Serialize};
 
 use super::grains::Refused;
@@ -53,17 +53,39 @@ impl Dependent {
     }
 }
 
+/// It has a wrong address of a service.
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Misconfigured {
+    count: u32,
+}
+
+#[gristmill::grain(memory, movable, kind = "room")]
+impl Misconfigured {
+    #[call(on_activate)]
+    fn start(&mut self) -> Result<(), CallError> {
+        Err(GrainError::new(ErrorCode::Unavailable, "no route to the service").into())
+    }
+
+    fn count(&self) -> u32 {
+        self.count
+    }
+}
+
 struct Pod {
     cluster: Cluster,
     context: ClusterContext,
 }
 
 impl Pod {
-    /// Returns when it has taken over its share.
     async fn start(network: &MemoryNetwork, number: u32, kind: Kind) -> Self {
+        Self::start_exactly(network, number, kind.idle_after(None)).await
+    }
+
+    /// Returns when it has taken over its share.
+    async fn start_exactly(network: &MemoryNetwork, number: u32, kind: Kind) -> Self {
         let host = format!("host{number}");
         let config = ClusterConfig::builder("test").network(Arc::new(network.host(&host))).listen(format!("{host}:7"));
-        let config = config.seeds(["host0:7"]).kind(kind.idle_after(None));
+        let config = config.seeds(["host0:7"]).kind(kind);
         let (cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
         sleep(SECOND).await;
         Self { cluster, context }
@@ -135,6 +157,42 @@ async fn member_becomes_ready_once_on_activate_succeeds() {
     dependency.is_up.store(true, Ordering::Relaxed);
     sleep(5 * SECOND).await;
     assert_eq!(new.context.health(), Ok(()));
+    old.assert_rooms().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn transient_error_stops_a_rollout_too() {
+    let network = MemoryNetwork::default();
+    let old = Pod::start(&network, 0, plain(Events::default())).await;
+    old.fill_rooms().await;
+
+    let new = Pod::start(&network, 1, Kind::of::<Misconfigured>()).await;
+    new.assert_unready("no route to the service");
+    new.stop().await;
+    old.assert_rooms().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn room_that_cannot_start_counts_only_while_it_is_called() {
+    let network = MemoryNetwork::default();
+    let old = Pod::start(&network, 0, plain(Events::default())).await;
+    old.fill_rooms().await;
+
+    let new = Pod::start_exactly(&network, 1, Kind::with::<Dependent>(Dependency::default()).idle_after(MINUTE)).await;
+    let moved = Vec::from_iter((0..ROOMS).filter(|number| new.owns(*number)));
+    for _ in 0..4 {
+        old.room(moved[0]).count().await.unwrap_err();
+        sleep(MINUTE * 5 / 6).await;
+        new.assert_unready("refused");
+    }
+
+    sleep(MINUTE / 3).await;
+    assert_eq!(new.context.health(), Ok(()));
+    old.room(moved[1]).count().await.unwrap_err();
+    new.assert_unready("refused");
+
+    sleep(2 * MINUTE).await;
+    new.stop().await;
     old.assert_rooms().await;
 }
 

@@ -1,13 +1,11 @@
 //! The changes at the start and the end of an activation. No message causes them, so they end their turns themselves.
 //!
 //! # When the hooks run
-//! They are postponed until the grain has work: a call, a scheduled call that is due, a job, or a message of a topic to
-//! which it is subscribed. A late message therefore cannot undo a deletion or a deactivation, although the grain is
-//! listed as active until it is idle. `delete()` runs no hook either.
+//! A grain stays [dormant](Phase::Dormant) until it has work, although it is listed as active until it is idle. The
+//! [trigger](Trigger::rule) of each message says whether it needs the hooks.
 //!
-//! Singletons, local grains and grains whose memory has moved run `on_activate` at once. So does a grain whose hook has
-//! failed on this member, until the hook succeeds or the stored state is changed or deleted. A second activation thus
-//! repeats a failed hook, and its callers receive the error.
+//! Placement cannot report the failed hook of a dormant grain. A second activation therefore runs the hook at once, and
+//! its callers receive the error. That holds until the hook succeeds, or the stored state is changed or deleted.
 //!
 //! # Jobs
 //! A job that waits for the state sees the change of a hook, tick or presence call while the grain is active. If the
@@ -20,6 +18,8 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use gristmill_core::placement::DeactivationReason;
+use gristmill_core::placement::beginning::{Beginning, Phase};
+use gristmill_core::placement::demand::{Demand, Trigger};
 use gristmill_core::transaction::Hook;
 use gristmill_core::transaction::job::is_for_jobs;
 use gristmill_messages::Payload;
@@ -31,7 +31,7 @@ use super::{Change, Changes, activate};
 use crate::call::metadata::Values;
 use crate::call::outcome::Outcome;
 use crate::call::storage_error::read_error;
-use crate::call::{Call, ErrorCode, GrainError, Reply, ReplyTo};
+use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply, ReplyTo};
 use crate::grain::own_call::{OwnCall, result_of};
 use crate::grain::struct_grain::shared::activation::Activation;
 use crate::grain::struct_grain::shared::codec::AnyState;
@@ -39,7 +39,6 @@ use crate::grain::struct_grain::shared::definition::{Method, no_method};
 use crate::grain::struct_grain::shared::erased::{AnyView, Changed};
 use crate::grain::struct_grain::shared::state::Current;
 use crate::grain::{GrainContext, panic_message};
-use crate::node::Work;
 use crate::persistence::{Caller, DeletingTurn};
 use crate::runtime::clock::wall_clock;
 use crate::telemetry::activity::Source;
@@ -47,16 +46,17 @@ use crate::telemetry::losses::Loss;
 use crate::telemetry::observer;
 
 impl Changes {
-    /// Returns `None` if the hooks are postponed. The cell then repeats the activation before the first method.
-    pub(super) async fn load_or_postpone(
-        &self,
-        context: &GrainContext,
-    ) -> Result<Option<Box<dyn AnyView>>, GrainError> {
+    /// Returns `None` if the grain stays dormant. The cell then repeats the activation before the first method.
+    pub(super) async fn load_for_hook(&self, context: &GrainContext) -> Result<Option<Box<dyn AnyView>>, GrainError> {
         let Activation { definition, driver, .. } = &*self.activation;
+        if !definition.has_hooks() {
+            return activate(definition, context, driver).await.map(Some);
+        }
         let node = context.cluster.original_node();
         let grain = context.identity();
-        if driver.has_state() {
-            if definition.on_activate.is_some() && !driver.must_not_create() {
+        let beginning = context.beginning();
+        if beginning.phase() == Phase::Starting {
+            if definition.on_activate.is_some() && !context.must_not_create() {
                 // In advance, because a timeout drops the hook.
                 node.failed_starts.insert(grain, self.stored_version());
             }
@@ -65,29 +65,28 @@ impl Changes {
 
         let view = activate(definition, context, driver).await?;
         // No late message reaches a local grain.
-        let starts_at_once = node.config.hosting.is_local(&grain.kind)
+        if node.config.hosting.is_local(&grain.kind)
             || node.singletons.contains(grain)
-            || node.failed_starts.contains(grain, self.stored_version());
-        let is_postponed = !starts_at_once && driver.pipeline.postpone_start();
-        if is_postponed {
-            return Ok(None);
+            || node.failed_starts.contains(grain, self.stored_version())
+        {
+            beginning.update(|beginning| beginning.demand(Demand::new(Trigger::Autostart)));
         }
-        driver.readers.creation.allow();
-        Ok(Some(view))
+        Ok(beginning.update(Beginning::end_load).then_some(view))
     }
 
     fn stored_version(&self) -> Option<u64> {
         self.activation.driver.pipeline.stored_version().filter(|_| self.activation.definition.format.is_some())
     }
 
+    /// Handles a call that has reached a grain which is not active.
     #[cold]
-    pub(super) fn receive_while_postponed(&self, call: &Call<'_>) -> Result<Reply, GrainError> {
+    pub(super) fn receive_too_early(&self, call: &Call<'_>) -> Result<Reply, GrainError> {
         let Activation { definition, context, driver, .. } = &*self.activation;
         if let Some(jobs) = self.jobs.as_ref().filter(|_| is_for_jobs(call.name())) {
             return jobs.handle(call, &*definition.view(context, driver)?);
         }
         // The durable call was not known to lead to a method when its turn began.
-        driver.request_start();
+        driver.enqueue_hint(Envelope::start());
         Err(GrainError::new(ErrorCode::Unavailable, "the grain is activating"))
     }
 
@@ -105,12 +104,11 @@ impl Changes {
             return Err(aborted());
         }
         // Its readers fail whatever the hook does.
-        if !self.activation.creates_on_read && driver.prevent_creation() {
+        if !self.activation.creates_on_read && context.prevent_creation() {
             return Ok(());
         }
 
-        let result = context.deferring_stop(&view.scope().context, self.run_hook(hook, Payload::default(), view)).await;
-        match result {
+        match self.run_hook(hook, Hook::Activation, Payload::default(), view).await {
             // Its callers would otherwise activate and delete it in a loop.
             Ok(()) if driver.pipeline.has_deleted() && !had_record => {
                 Err(GrainError::internal(format_args!("`{}` deletes a grain that has no stored state", hook.name)))
@@ -123,7 +121,7 @@ impl Changes {
 
     pub(super) async fn run_on_deactivate(&self, hook: &Method, reason: DeactivationReason) {
         let Some(view) = self.activation.view.get() else { return };
-        if !self.activation.creates_on_read && self.activation.driver.must_not_create() {
+        if !self.activation.creates_on_read && self.activation.context.prevent_creation() {
             return;
         }
         // What a failed commit was to save moves with the grain, whereas retries could outlast the grace period.
@@ -132,7 +130,7 @@ impl Changes {
             self.activation.driver.recovery().begin_last_turn();
         }
         let reason = Bytes::from_static(reason.as_str().as_bytes());
-        if let Err(error) = self.run_hook(hook, reason.into(), &**view).await {
+        if let Err(error) = self.run_hook(hook, Hook::Deactivation, reason.into(), &**view).await {
             self.activation.context.report_loss(Loss::FailedHook, &error);
         } else if !self.activation.moves_memory() {
             self.activation.driver.memory.release();
@@ -140,13 +138,19 @@ impl Changes {
     }
 
     /// Runs a hook, and waits for its commit.
-    async fn run_hook(&self, hook: &Method, arguments: Payload, view: &dyn AnyView) -> Result<(), GrainError> {
+    async fn run_hook(
+        &self,
+        hook: &Method,
+        kind: Hook,
+        arguments: Payload,
+        view: &dyn AnyView,
+    ) -> Result<(), GrainError> {
         let context = &self.activation.context;
         let call = OwnCall::new(hook.name, arguments, Values::default()).envelope();
         self.activation.driver.pipeline.resume();
         let begun = context.begin_call(Instant::now());
         observer::turn_began(&context.identity, &call, Source::Hook);
-        let ended = AssertUnwindSafe(self.run_change(hook, Call::new(&call), view)).catch_unwind().await;
+        let ended = AssertUnwindSafe(self.run_change(hook, kind, Call::new(&call), view)).catch_unwind().await;
 
         if let Err(panic) = &ended {
             context.log_panic(hook.name, panic_message(&**panic));
@@ -158,7 +162,7 @@ impl Changes {
         let ending = || panic.clone().or_else(|| answer.as_ref().err().map(observer::describe_error));
         observer::turn_ended(&context.identity, &call, ending);
 
-        let result = self.commit(answer).await;
+        let result = self.commit(kind, answer).await;
         context.count_call(&call.message, begun, result.as_ref().err());
         if let Err(error) = &result {
             context.record_error(hook.name, None, Outcome::of(error), &describe(error));
@@ -166,12 +170,18 @@ impl Changes {
         result
     }
 
-    async fn run_change(&self, hook: &Method, call: Call<'_>, view: &dyn AnyView) -> Result<Reply, GrainError> {
+    async fn run_change(
+        &self,
+        hook: &Method,
+        kind: Hook,
+        call: Call<'_>,
+        view: &dyn AnyView,
+    ) -> Result<Reply, GrainError> {
         let snapshot = self.activation.driver.pipeline.begin_change();
         let current = Current::of(snapshot.as_ref())?;
         let run = self.activation.definition.hook.ok_or_else(|| no_method(hook.id))?;
         let Changed { state, reply } = run(self.activation.invocation(hook, call, &*current.state, view)).await?;
-        let is_deactivation = self.activation.view.initialized();
+        let is_deactivation = kind == Hook::Deactivation;
         let is_write_behind = hook.is_write_behind || is_deactivation && self.joins_last_flush(current, &*state);
         if let Some(flusher) = self.activation.driver.flusher().filter(|it| is_deactivation && it.has_unsaved_state())
             && self.commits(is_write_behind, current, &*state)
@@ -179,7 +189,6 @@ impl Changes {
             // Nothing would repeat the hook if a failed flush undid it.
             flusher.flush().await;
         }
-        let kind = if is_deactivation { Hook::Deactivation } else { Hook::Activation };
         self.activation.driver.pipeline.turn(|turn| turn.transaction.end_hook(kind, wall_clock()));
         // An activation that only a wake-up has caused must not cause the next one.
         let wakes_jobs = is_deactivation && self.was_called.load(Ordering::Relaxed);
@@ -200,7 +209,7 @@ impl Changes {
         driver.pipeline.turn_commits() || saves()
     }
 
-    async fn commit(&self, mut answer: Result<Reply, GrainError>) -> Result<(), GrainError> {
+    async fn commit(&self, kind: Hook, mut answer: Result<Reply, GrainError>) -> Result<(), GrainError> {
         let driver = &self.activation.driver;
         let mut reminders = Vec::new();
         if let Ok(reply) = &answer
@@ -212,10 +221,8 @@ impl Changes {
             }
         }
 
-        if !self.activation.view.initialized() && driver.pipeline.turn_commits() {
-            driver
-                .pipeline
-                .hold_permit(driver.backend.admission().force_acquire(Work::activation(&driver.grain().kind, None)));
+        if kind == Hook::Activation && driver.pipeline.turn_commits() {
+            driver.pipeline.hold_permit(driver.backend.admission().force_acquire(driver.backend.work_of_activation()));
         }
         let (caller, verdict) = oneshot::channel();
         driver.end_turn(Caller { reply: ReplyTo::local(caller), ..Caller::default() }, answer, None);
