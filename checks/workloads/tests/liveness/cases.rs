@@ -7,12 +7,15 @@ use crate::form::{Flood, Form, Lazy};
 use crate::journal::Call;
 use crate::run::run;
 use crate::runner::{assert_passes, run_seeds};
-use crate::scenario::{Arrivals, Callers, Delay, Fault, FaultKind, NEVER, RECOVERY, SECOND, Scenario, Speed, Traffic};
+use crate::scenario::{
+    Arrivals, CHEAP_READS, Callers, Delay, Fault, FaultKind, NEVER, RECOVERY, SECOND, Scenario, Speed, Traffic,
+};
 
 const START: Duration = Duration::from_secs(3);
 
 fn scenario(rows_per_second: u32, healthy: Traffic, faults: Vec<Fault>, length: Duration) -> Scenario {
-    let speed = Speed { rows_per_second, latency: Duration::from_millis(2), has_batches: true };
+    let speed =
+        Speed { rows_per_second, latency: Duration::from_millis(2), has_batches: true, reads_per_row: CHEAP_READS };
     Scenario { healthy: vec![healthy], faults, length, ..Scenario::new(1, Callers::Member, speed) }
 }
 
@@ -67,6 +70,12 @@ fn import_uses_what_calls_leave() {
     let changes = Traffic::new(Form::Keyed, Arrivals::Random, 30.0);
     let import = FaultKind::Import { items: 400, has_jobs: true };
     assert_passes(&scenario(200, changes, vec![fault(import, SECOND)], 30 * SECOND));
+}
+
+#[test]
+fn erasure_of_grains_with_a_hook_completes() {
+    let changes = Traffic::new(Form::Plain, Arrivals::Even, 10.0);
+    assert_passes(&scenario(200, changes, vec![fault(FaultKind::Erasure { grains: 200 }, 8 * SECOND)], 12 * SECOND));
 }
 
 /// The connections can serve seven of these calls in a second. A retry of a shed one would take a connection, but have

@@ -25,8 +25,6 @@ const MAX_BATCH: usize = 64;
 /// The PostgreSQL backend sends another batch once the last one has been in flight for this long, or if it is full.
 const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 
-const READS_PER_ROW: u32 = 20;
-
 #[derive(Clone)]
 pub(crate) struct Database(Arc<Mutex<State>>);
 
@@ -146,7 +144,7 @@ impl State {
     }
 
     fn read(&mut self, now: Duration) -> Duration {
-        self.serve(now, self.speed.row_time() / READS_PER_ROW)
+        self.serve(now, self.speed.row_time() / self.speed.reads_per_row)
     }
 
     fn commit(&mut self, now: Duration, rows: u32) -> Duration {

@@ -48,6 +48,10 @@ pub(crate) enum Lazy {
 pub(crate) enum Flood {
     Keyed,
     First,
+    /// A read that activates its grain.
+    FirstRead,
+    /// A change without a key that activates its grain.
+    FirstPlain,
     Atomic,
     Durable,
     Query,
@@ -68,6 +72,9 @@ impl Form {
             Self::Hit(Lazy::StoredChange) | Self::Miss(Lazy::StoredChange) | Self::Flood(Flood::Audit) => 1,
             Self::Hit(Lazy::KeyedMemoryChange) | Self::Miss(Lazy::KeyedMemoryChange) => 4,
             Self::Keyed | Self::First | Self::Flood(Flood::Keyed | Flood::First | Flood::AtomicAudit) => 2,
+            // These occur only where a load takes as long as a row.
+            Self::Flood(Flood::FirstRead) => 1,
+            Self::Flood(Flood::FirstPlain) => 2,
             Self::Atomic | Self::Flood(Flood::Atomic) => 4,
             Self::Durable | Self::Miss(Lazy::Sender) | Self::Flood(Flood::Durable) => 6,
             Self::Scheduled | Self::Published => 10,
@@ -80,7 +87,7 @@ impl Form {
         match self {
             Self::Read | Self::WriteBehind | Self::Hit(Lazy::MemoryChange | Lazy::Read | Lazy::Sender) => 0,
             Self::First | Self::Flood(Flood::First) | Self::Miss(Lazy::StoredChange | Lazy::KeyedMemoryChange) => 2,
-            Self::Hit(Lazy::KeyedMemoryChange) | Self::Flood(Flood::Audit) => 2,
+            Self::Hit(Lazy::KeyedMemoryChange) | Self::Flood(Flood::Audit | Flood::FirstPlain) => 2,
             // A call may have to wait for the previous commit of its grain.
             Self::Scheduled | Self::Queued | Self::Atomic | Self::Flood(Flood::Atomic) => 2,
             _ => 1,
@@ -99,7 +106,7 @@ impl Form {
 
     /// Whether its caller waits for a commit.
     pub(crate) const fn commits(self) -> bool {
-        self.rows() > 0 && !matches!(self, Self::FirstRead | Self::WriteBehind)
+        self.rows() > 0 && !matches!(self, Self::FirstRead | Self::Flood(Flood::FirstRead) | Self::WriteBehind)
     }
 
     /// The form of the healthy calls of the same method.
@@ -108,7 +115,7 @@ impl Form {
     }
 
     pub(crate) const fn activates(self) -> bool {
-        matches!(self, Self::First | Self::FirstRead | Self::Flood(Flood::First))
+        matches!(self, Self::First | Self::FirstRead | Self::Flood(Flood::First | Flood::FirstRead | Flood::FirstPlain))
     }
 
     pub(crate) const fn sends_work(self) -> bool {
@@ -165,6 +172,8 @@ impl Form {
                 Lazy::Sender => session.visit(is_miss).deadline(timeout).await,
             },
             Self::Flood(Flood::Keyed | Flood::First) => crowd.push().once(key).deadline(timeout).await,
+            Self::Flood(Flood::FirstRead) => crowd.count().deadline(timeout).await.map(drop),
+            Self::Flood(Flood::FirstPlain) => crowd.push().deadline(timeout).await,
             Self::Flood(Flood::Atomic) => {
                 let other = CrowdClient::new(context, partner);
                 context.atomically((crowd.push(), other.push())).once(key).deadline(timeout).await.map(drop)

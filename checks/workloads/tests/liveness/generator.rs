@@ -1,6 +1,7 @@
 //! Draws the scenario of a seed. It leaves out what no design could serve, and the known limitations of admission
 //! control. `docs/internals/workloads.md` lists both.
 
+mod beginnings;
 mod tenants;
 
 use std::time::Duration;
@@ -13,8 +14,8 @@ use rand::{RngExt as _, SeedableRng as _};
 use crate::database::QUERY_CONNECTIONS;
 use crate::form::{Flood, Form, Lazy};
 use crate::scenario::{
-    Arrivals, Callers, Delay, Deploy, Fault, FaultKind, NEVER, RECOVERY, REPORT_RECOVERY, SECOND, Scenario, Speed,
-    Traffic,
+    Arrivals, CHEAP_READS, Callers, Delay, Deploy, Fault, FaultKind, NEVER, RECOVERY, REPORT_RECOVERY, SECOND,
+    Scenario, Speed, Traffic,
 };
 
 const HEALTHY: [Form; 16] = [
@@ -81,6 +82,7 @@ pub(crate) fn draw(seed: u64) -> Scenario {
         rows_per_second: random.random_range(150..250) + 50 * members as u32,
         latency: Duration::from_millis(*[0, 0, 0, 20, 100].choose(&mut random).unwrap()),
         has_batches: random.random(),
+        reads_per_row: CHEAP_READS,
     };
     let callers = if random.random_ratio(1, 3) { Callers::Client } else { Callers::Member };
     let mut generator = Generator { random, scenario: Scenario::new(members, callers, speed) };
@@ -91,6 +93,8 @@ pub(crate) fn draw(seed: u64) -> Scenario {
     if seed % 8 == 2 {
         generator.add_deploy();
         generator.add_healthy_traffic();
+    } else if matches!(seed % 16, 5 | 14) {
+        generator.add_beginnings();
     } else {
         generator.add_healthy_traffic();
         generator.add_faults();
@@ -149,7 +153,8 @@ impl Generator {
     /// bursts of all streams, and for the queue that a flood of calls keeps there.
     fn shortest_timeout(&self, form: Form) -> Duration {
         let Scenario { members, speed, .. } = self.scenario;
-        let has_import = self.scenario.faults.iter().any(|fault| matches!(fault.kind, FaultKind::Import { .. }));
+        let is_bulk = |fault: &Fault| matches!(fault.kind, FaultKind::Import { .. } | FaultKind::Erasure { .. });
+        let has_import = self.scenario.faults.iter().any(is_bulk);
         let rows = if has_import { ROWS_IN_FLIGHT_WITH_IMPORT } else { ROWS_IN_FLIGHT };
         let round_trip = speed.latency + speed.row_time() * rows * members as u32;
         let bursts = if form.round_trips() == 0 { Duration::ZERO } else { self.scenario.time_of_bursts() };

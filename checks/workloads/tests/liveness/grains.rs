@@ -23,13 +23,15 @@ pub(crate) const DELAY: Duration = Duration::from_secs(1);
 pub(crate) const QUEUES: &str = "queue";
 const HEALTHY_QUEUE: &str = "tenant";
 
+pub(crate) const ROOM_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+
 const LONG_SLEEP: Duration = Duration::from_secs(3 * 24 * 3_600);
 
 /// The changes that the job of an import makes. Each is several times as heavy as that of a call.
 const UPDATES: usize = 3;
 const LINES_PER_UPDATE: usize = 10;
 
-pub(crate) fn kinds(journal: &Journal) -> [Kind; 6] {
+pub(crate) fn kinds(journal: &Journal) -> [Kind; 8] {
     [
         Kind::of::<Account>(),
         Kind::with::<Mailer>(journal.clone()),
@@ -37,6 +39,8 @@ pub(crate) fn kinds(journal: &Journal) -> [Kind; 6] {
         Kind::of::<Tracker>(),
         Kind::of::<Crowd>(),
         Kind::with::<Worker>(journal.clone()),
+        Kind::with::<Profile>(journal.clone()),
+        Kind::with::<Room>(journal.clone()).idle_after(ROOM_IDLE_TIMEOUT),
     ]
 }
 
@@ -289,5 +293,52 @@ impl Worker {
             job.update("store", |worker, turn| worker.store(turn)).await;
         }
         journal.complete_import(job.name());
+    }
+}
+
+/// Is erased.
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(crate) struct Profile {
+    visits: u64,
+}
+
+#[gristmill::grain]
+impl Profile {
+    #[call(on_activate)]
+    fn start(&mut self, journal: &Journal) {
+        journal.records().profile_hooks += 1;
+    }
+
+    pub(crate) fn visit(&mut self) {
+        self.visits += 1;
+    }
+}
+
+/// May be unable to start.
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(crate) struct Room {
+    players: u32,
+}
+
+#[gristmill::grain(memory, movable)]
+impl Room {
+    #[call(on_activate)]
+    fn start(&mut self, journal: &Journal) -> Result<(), CallError> {
+        Ok(journal.start_room()?)
+    }
+
+    pub(crate) fn join(&mut self) {
+        self.players += 1;
+    }
+
+    /// Its wakes go on for as long as the room cannot start.
+    pub(crate) fn plan(&mut self, turn: &Turn<Self>, after: Duration) {
+        turn.after(after).send(turn.me().expire());
+    }
+
+    fn expire(&mut self) {}
+
+    pub(crate) fn players(&self) -> u32 {
+        self.players
     }
 }

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use gristmill::RequestError;
+use gristmill::{ErrorCode, GrainError, RequestError};
 use gristmill_testkit::World;
 use gristmill_testkit::internal::{Action, Fault, Host, Internals as _};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+
+use crate::scenario::Defect;
 
 #[derive(Clone)]
 pub(crate) struct Journal {
@@ -27,6 +29,22 @@ pub(crate) struct Records {
     pub(crate) crashes: Vec<Duration>,
     pub(crate) deployed: Option<Deployed>,
     pub(crate) reports: Vec<Report>,
+    /// When the erasure has ended, and the number of grains that it has deleted or its error.
+    pub(crate) erased: Option<(Duration, Result<u64, String>)>,
+    /// How often the grains that are erased have run their hook.
+    pub(crate) profile_hooks: u32,
+    pub(crate) rooms: Rooms,
+}
+
+#[derive(Default, Clone)]
+pub(crate) struct Rooms {
+    /// The defect that is in effect, and the number of the first new member.
+    pub(crate) defect: Option<(Defect, usize)>,
+    pub(crate) first_failure: Option<Duration>,
+    /// The times at which the members were probed, and whether one was unready because of a moved state.
+    pub(crate) probes: Vec<(Duration, bool)>,
+    /// The number of those that have kept their state after the rollback.
+    pub(crate) kept: Option<u32>,
 }
 
 /// All members are ready after a deploy.
@@ -68,7 +86,9 @@ impl Journal {
     }
 
     pub(crate) fn begin_load(&self) {
-        self.records().origin = self.world.elapsed();
+        let mut records = self.records();
+        records.origin = self.world.elapsed();
+        records.profile_hooks = 0;
     }
 
     pub(crate) fn now(&self) -> Duration {
@@ -106,6 +126,26 @@ impl Journal {
             self.world.inject(Fault::new(Action::Crash, member, Duration::ZERO));
         }
         std::future::pending().await
+    }
+
+    /// Fails if the defect affects the calling process.
+    pub(crate) fn start_room(&self) -> Result<(), GrainError> {
+        let Host::Member(member) = self.world.process().unwrap().host else { panic!("the client hosts no room") };
+        let now = self.now();
+        let rooms = &mut self.records().rooms;
+        let code = match rooms.defect {
+            Some((Defect::Abandoned, _)) => ErrorCode::NotFound,
+            Some((Defect::BadVersion { is_transient }, first_new)) if member >= first_new => {
+                if is_transient {
+                    ErrorCode::Unavailable
+                } else {
+                    ErrorCode::InvalidArgument
+                }
+            }
+            _ => return Ok(()),
+        };
+        rooms.first_failure.get_or_insert(now);
+        Err(GrainError::new(code, "the room cannot start"))
     }
 
     pub(crate) fn complete_deploy(&self, spread_of_starts: Duration) {

@@ -8,6 +8,7 @@
 #[expect(dead_code, reason = "this workload only reads the problems")]
 #[path = "../work/admin.rs"]
 mod admin;
+mod beginnings;
 mod cases;
 mod database;
 mod form;

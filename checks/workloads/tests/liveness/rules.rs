@@ -1,5 +1,6 @@
 //! The rules. They judge by what callers and operators have seen, and by the faults that were injected.
 
+mod beginnings;
 mod calls;
 mod reports;
 mod tenants;
@@ -17,6 +18,9 @@ type Rule = fn(&Observed<'_>) -> Result<(), String>;
 const RULES: &[(&str, Rule)] = &[
     ("crashes_are_bounded", tenants::crashes_are_bounded),
     ("batch_runs_or_is_reported", tenants::batch_runs_or_is_reported),
+    ("erasure_completes", beginnings::erasure_completes),
+    ("abandoned_rooms_stop_no_deploy", beginnings::abandoned_rooms_stop_no_deploy),
+    ("bad_version_stops_its_rollout", beginnings::bad_version_stops_its_rollout),
     ("recovery", calls::recovery),
     ("no_harm", calls::no_harm),
     ("isolation", calls::isolation),
@@ -78,11 +82,12 @@ impl Observed<'_> {
     fn exceeds_capacity(&self, fault: &Fault) -> bool {
         match fault.kind {
             FaultKind::Flood(_) | FaultKind::Import { .. } | FaultKind::LowCapacity(_) => true,
+            FaultKind::Erasure { .. } => true,
             FaultKind::SlowQueries { time, traffic } => {
                 let queries = traffic.per_second * f64::from(traffic.form.queries());
                 queries * time.as_secs_f64() > (QUERY_CONNECTIONS * self.scenario.members) as f64
             }
-            FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::Deploy(_) => false,
+            FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::Deploy(_) | FaultKind::BrokenRooms(_) => false,
             FaultKind::LockedTable(_) | FaultKind::LockedRows(_) | FaultKind::Batch { .. } => false,
         }
     }

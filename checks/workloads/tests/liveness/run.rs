@@ -14,6 +14,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::sleep;
 
 use crate::admin::AdminApi;
+use crate::beginnings;
 use crate::database::{Database, LOCKED};
 use crate::form::{Flood, Form, Lazy};
 use crate::grains::{MailerClient, QUEUES, TABLES, WorkerClient, kinds};
@@ -88,6 +89,7 @@ async fn perform<'a>(world: &World, scenario: &'a Scenario) -> Observed<'a> {
     if scenario.queues.steps_per_second.is_some() {
         MailerClient::new(&client, QUEUES).configure(scenario.queues).await.unwrap();
     }
+    beginnings::prepare(&client, scenario).await;
     journal.begin_load();
     database.begin_load(world.elapsed(), &scenario.faults);
 
@@ -113,6 +115,11 @@ async fn perform<'a>(world: &World, scenario: &'a Scenario) -> Observed<'a> {
             world.await_recovery().await;
             journal.complete_deploy(spread_of_starts(&world.history_from(position)));
         }
+        FaultKind::Erasure { .. } => {
+            sleep(fault.period.start).await;
+            beginnings::erase(&client, &journal).await;
+        }
+        FaultKind::BrokenRooms(_) => beginnings::break_rooms(world, &client, &journal, scenario, fault).await,
         _ => {}
     }));
     tokio::select! {

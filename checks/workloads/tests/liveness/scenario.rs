@@ -15,6 +15,9 @@ pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The end of a fault that lasts for the whole run.
 pub(crate) const NEVER: Duration = Duration::from_secs(3_600);
 
+/// The value of [`Speed::reads_per_row`] unless loads are to be the limit.
+pub(crate) const CHEAP_READS: u32 = 20;
+
 /// The time after a fault within which the service has to be as before it.
 pub(crate) const RECOVERY: Duration = Duration::from_secs(10);
 
@@ -47,6 +50,8 @@ pub(crate) struct Speed {
     pub(crate) latency: Duration,
     /// A member's commits share transactions and end together, as on PostgreSQL.
     pub(crate) has_batches: bool,
+    /// This many reads take as long as the write of a row.
+    pub(crate) reads_per_row: u32,
 }
 
 #[derive(Debug, Default, Clone, Copy, Serialize, Deserialize)]
@@ -111,6 +116,19 @@ pub(crate) enum FaultKind {
     Deploy(Deploy),
     /// A tenant queues this many jobs in the grain that runs the healthy ones.
     Batch { jobs: u32, behaviour: Behaviour },
+    /// An operator erases this many inactive grains that have a hook. The period is the time that this may take.
+    Erasure { grains: u32 },
+    /// Movable grains fail in `on_activate` during a scale-out.
+    BrokenRooms(Defect),
+}
+
+/// Why rooms cannot start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Defect {
+    /// Their matches are gone, and nobody calls them any more.
+    Abandoned,
+    /// They are still called, and fail only on the new members.
+    BadVersion { is_transient: bool },
 }
 
 /// What the jobs of a batch do.
@@ -178,6 +196,11 @@ impl Scenario {
         })
     }
 
+    /// The defect of the rooms, if there are any.
+    pub(crate) fn defect(&self) -> Option<Defect> {
+        self.faults.iter().find_map(|it| if let FaultKind::BrokenRooms(defect) = it.kind { Some(defect) } else { None })
+    }
+
     /// The time that the database needs for one burst of each healthy stream.
     pub(crate) fn time_of_bursts(&self) -> Duration {
         self.speed.row_time() * self.healthy.iter().map(|traffic| traffic.form.rows() * traffic.burst()).sum::<u32>()
@@ -242,6 +265,7 @@ impl Fault {
         match self.kind {
             FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::LowCapacity(_) => None,
             FaultKind::Import { .. } | FaultKind::Deploy(_) | FaultKind::Batch { .. } => None,
+            FaultKind::Erasure { .. } | FaultKind::BrokenRooms(_) => None,
             FaultKind::SlowQueries { traffic, .. }
             | FaultKind::LockedTable(traffic)
             | FaultKind::LockedRows(traffic)
@@ -253,6 +277,7 @@ impl Fault {
         match &mut self.kind {
             FaultKind::Stall | FaultKind::SlowCommits(_) | FaultKind::LowCapacity(_) => None,
             FaultKind::Import { .. } | FaultKind::Deploy(_) | FaultKind::Batch { .. } => None,
+            FaultKind::Erasure { .. } | FaultKind::BrokenRooms(_) => None,
             FaultKind::SlowQueries { traffic, .. }
             | FaultKind::LockedTable(traffic)
             | FaultKind::LockedRows(traffic)

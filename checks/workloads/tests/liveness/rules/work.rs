@@ -15,6 +15,9 @@ const IDLE_OPERATIONS: u32 = 100;
 const OPERATIONS_PER_ROW: u32 = 3;
 const OPERATIONS_PER_CALL: f64 = 3.0;
 
+/// A deletion reads each table of its grain.
+const OPERATIONS_PER_DELETION: u32 = 12;
+
 /// After a crash, the grain needs a new member, and then its wake-up has to be due.
 const RESUMPTION: Duration = Duration::from_secs(20);
 
@@ -114,8 +117,10 @@ pub(super) fn no_spinning(observed: &Observed<'_>) -> Result<(), String> {
     let scenario = observed.scenario;
     let of_members = IDLE_OPERATIONS * scenario.members as u32 + OPERATIONS_PER_ROW * scenario.speed.rows_per_second;
     let of_calls: f64 = scenario.streams().iter().map(|stream| stream.traffic.per_second * OPERATIONS_PER_CALL).sum();
+    let erased = |fault: &Fault| if let FaultKind::Erasure { grains } = fault.kind { grains } else { 0 };
+    let of_erasures = OPERATIONS_PER_DELETION * scenario.faults.iter().map(erased).sum::<u32>();
     let mut seconds = observed.usage.iter().enumerate();
-    match seconds.find(|(_, usage)| usage.operations > of_members + of_calls as u32) {
+    match seconds.find(|(_, usage)| usage.operations > of_members + of_erasures + of_calls as u32) {
         Some((second, usage)) => Err(format!("the database gets {} operations in second {second}", usage.operations)),
         None => Ok(()),
     }
