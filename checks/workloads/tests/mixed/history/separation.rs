@@ -253,9 +253,10 @@ impl History {
 
         let mut absent: BTreeSet<_> = failures().flat_map(hosts_of).collect();
         absent.extend(faults.iter().filter(|fault| has_witness && cuts_database(fault)).flat_map(hosts_of));
-        absent.extend(self.changing_hosts(self.moment_at(first.at.time.saturating_sub(SETTLING_TIME))..period.end));
+        let unsettled = self.moment_at(first.at.time.saturating_sub(SETTLING_TIME))..period.end;
+        absent.extend(self.changing_hosts(unsettled.clone()));
         if !has_witness {
-            absent.extend(self.exiting_hosts(first.at..period.end));
+            absent.extend(self.exiting_hosts(unsettled));
             absent.extend(self.draining_hosts(first.at));
         }
         // The witness also evicts an unaffected member if its side is no larger than the other.
