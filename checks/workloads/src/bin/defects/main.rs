@@ -36,17 +36,21 @@ fn run(folder: &Path, profile: Profile, names: &[String]) -> io::Result<()> {
     plant::copy_with_defects(folder)?;
     let workload = Workload::build(folder, profile, &defects)?;
 
-    let mut survivors = Vec::new();
+    let mut failures = Vec::new();
     for defect in defects {
         let Defect { name, rule, .. } = defect;
-        let Some(seed) = workload.find(defect)? else {
-            println!("{name:<19} {rule:<42} SURVIVES");
-            survivors.push(*name);
-            continue;
+        let result = workload.find(defect);
+        let outcome = match &result {
+            Ok(Some(seed)) => format!("seed {seed}"),
+            Ok(None) => "SURVIVES".into(),
+            Err(error) => format!("FAILED: {error}"),
         };
-        println!("{name:<19} {rule:<42} seed {seed}");
+        println!("{name:<19} {rule:<42} {outcome}");
+        if !matches!(result, Ok(Some(_))) {
+            failures.push(*name);
+        }
     }
-    if survivors.is_empty() { Ok(()) } else { Err(io::Error::other(format!("not found: {}", survivors.join(" ")))) }
+    if failures.is_empty() { Ok(()) } else { Err(io::Error::other(format!("not found: {}", failures.join(" ")))) }
 }
 
 fn select(names: &[String]) -> io::Result<Vec<&'static Defect>> {
