@@ -283,7 +283,8 @@ pub enum StartError {
         member: String,
     },
     /// A part of the node failed to start. For `"remoting"` the usual cause is unusable certificate files, and for
-    /// `"storage"` a failed check of the backend's configuration. Any other case is a bug in this library.
+    /// `"storage"` a failed check of the backend's configuration. For `"services"`, the function that builds a kind's
+    /// services has panicked. Any other case is a bug in this library.
     #[error("{part} did not start: {reason}")]
     Part {
         /// The name of the part.

@@ -82,9 +82,10 @@ impl ClusterContext {
 
     /// Sends a one-way `message` to a grain.
     ///
-    /// Waits for capacity in the mailbox or in the connection to the grain's member, but not for the grain. If the
-    /// activation ends before handling the message, the next activation receives it. A message to another member may be
-    /// lost without an error, if the connection breaks or the mailbox is full. See `docs/semantics/calls.md`.
+    /// Waits for capacity in the mailbox or in the connection to the grain's member, and may wait for an activation.
+    /// It does not wait until the grain has handled the message. If the activation ends before that, the next one
+    /// receives it. A message to another member may be lost without an error, if the connection breaks or the mailbox
+    /// is full. See `docs/semantics/calls.md`.
     ///
     /// # Errors
     /// The message was not sent. See [`RequestError`].

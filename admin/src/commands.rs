@@ -108,7 +108,8 @@ pub(crate) async fn host(
 pub(crate) async fn plan_deactivate(state: SharedState, Path((kind, name)): Path<(String, String)>) -> CommandResult {
     let report = state.context()?.grain_report((&kind, &name)).await?;
     let Some(activation) = report.activation else {
-        return plan(format!("{kind}/{name} is not active. Nothing to do."), 0);
+        let text = format!("{kind}/{name} is not active. If it cannot start from a moved state, that will be dropped.");
+        return plan(text, 0);
     };
     let text = format!(
         "{kind}/{name} on {} will process {} in its mailbox and deactivate; after 10 s it is aborted. The next call \

@@ -106,7 +106,7 @@ impl Collector for Scrape {
 
 fn node_condition(out: &mut DescriptorEncoder<'_>, report: &NodeReport) -> fmt::Result {
     single(out, "drained", Gauge, "1 if this member is drained.", report.is_drained.into())?;
-    let help = "Current warnings about settings, certificates or the database.";
+    let help = "Current warnings about settings, certificates, links, moved grains or the database.";
     single(out, "warnings", Gauge, help, report.warnings.len() as f64)?;
     single(out, "pauses", Counter, "Times this node stalled for 100 ms or more.", report.pauses.count as f64)?;
     single(out, "paused_seconds", Counter, "Total duration of this node's stalls.", report.pauses.total as f64 / 1e3)

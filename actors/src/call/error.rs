@@ -36,8 +36,8 @@ pub enum ErrorCode {
     /// The grain has done nothing and asks the caller to retry. The call is retried until its deadline, within the
     /// retry budget of the calling node, and then fails as not delivered.
     Unavailable,
-    /// A call made by the grain did not run, or the grain's state was not saved. The grain may have had other effects
-    /// before that.
+    /// The grain's state was not saved, or a call that it made did not run. In a struct grain, that call may also have
+    /// run without a reply. The grain may have had other effects before that.
     Aborted,
     /// A call made by the grain may have run, or the grain's state may have been saved.
     Unknown,

@@ -124,10 +124,10 @@ impl<G> Turn<G> {
     /// crashes, because the receiving grain removes it from storage in the same commit that stores its changes.
     ///
     /// Calls from one grain to another are handled in the order in which they were sent. If the receiver returns a
-    /// refusal, or a final failure with `FailedPrecondition`, `InvalidArgument`, `NotFound` or a custom
-    /// [code](crate::ErrorCode), it becomes a dead letter: see [`or`](Sent::or) and
-    /// [`durable_calls`](crate::ClusterContext::durable_calls). After any other error, it is retried with a backoff of
-    /// one second to ten minutes, and later calls overtake it.
+    /// refusal, it becomes a dead letter: see [`or`](Sent::or) and
+    /// [`durable_calls`](crate::ClusterContext::durable_calls). So it does if a trait grain fails with
+    /// `FailedPrecondition`, `InvalidArgument`, `NotFound` or a custom [code](crate::ErrorCode). After any other error,
+    /// it is retried with a backoff of one second to ten minutes, and later calls overtake it.
     ///
     /// The turn fails if it sends more than 1,000 calls, or a call larger than 64 KiB.
     #[doc(alias("durable call", "outbox"))]
