@@ -74,8 +74,10 @@ function showMember(number) {
 async function operate(row, number, method) {
   if (row.ariaBusy) return;
   row.ariaBusy = true;
+  setText(byId('error'), '');
   const error = await fetch(`members/${number}`, { method }).then(response => response.text(), () => 'no connection');
-  setText(byId('error'), error && `Member ${number}: ${error}`);
+  // Operations overlap, so a success must not remove the error of another.
+  if (error) setText(byId('error'), `Member ${number}: ${error}`);
   row.ariaBusy = null;
 }
 
