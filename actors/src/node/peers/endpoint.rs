@@ -84,6 +84,8 @@ impl Dialer {
         self.control.handle().filter(|_| lane == Lane::Control).unwrap_or(&self.runtime)
     }
 
+    /// A control connection belongs to the control thread, whichever runtime has asked for it. Otherwise a busy
+    /// application would delay the probes that use it later.
     pub(super) async fn dial(
         &self,
         address: &Address,
@@ -91,7 +93,11 @@ impl Dialer {
         expected: Option<MemberId>,
     ) -> Result<Connection, ConnectError> {
         let handler = Arc::clone(&self.handler);
-        gristmill_transport::dial(&*self.network, address.as_str(), lane, expected, &self.local, handler).await
+        let dial = gristmill_transport::dial(&*self.network, address.as_str(), lane, expected, &self.local, handler);
+        match lane {
+            Lane::Control => self.control.scope(dial).await,
+            Lane::Data => dial.await,
+        }
     }
 }
 

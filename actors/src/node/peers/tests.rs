@@ -1,11 +1,15 @@
 use std::io;
+use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gristmill_transport::{Listener, LocalPeer, MemoryHost, MemoryNetwork, Stream, TransportConfig};
+use tokio::runtime::Builder;
+use tokio::time::timeout;
 
 use super::*;
+use crate::runtime::control::ControlThread;
 use crate::system::remoting::Router;
 use crate::{Cluster, ClusterActor, ClusterConfig, ClusterContext, ClusterEvent, Shutdown, Timing};
 
@@ -64,9 +68,41 @@ impl Network for FailingNetwork {
 }
 
 fn peers(network: Arc<dyn Network>) -> Peers {
+    peers_with_control(network, ControlRuntime::default())
+}
+
+fn peers_with_control(network: Arc<dyn Network>, control: ControlRuntime) -> Peers {
     let local = LocalPeer { cluster: "test".into(), member: MemberId::new(1), address: None, secret: <_>::default() };
     let local = Local::new(local, TransportConfig::lan()).unwrap();
-    Peers::new(network, local, Arc::new(Router::default()), Default::default())
+    Peers::new(network, local, Arc::new(Router::default()), control)
+}
+
+/// A joining member contacts the others from the application's runtime, and its probes then use that connection.
+#[test]
+fn control_connection_works_while_its_dialer_is_blocked() {
+    let runtime = || Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let network = MemoryNetwork::new();
+    let other = runtime();
+    let _member = other.block_on(start(network.host("a"), "a", &[]));
+
+    let application = runtime();
+    let control = application.block_on(ControlThread::for_control_plane(10 * TIMEOUT)).unwrap();
+    let peers =
+        application.block_on(async { peers_with_control(Arc::new(network.host("b")), control.runtime.clone()) });
+    let connection = application.block_on(peers.connect_to(&"a:1".into(), Instant::now() + TIMEOUT)).unwrap();
+
+    let barrier = Arc::new(Barrier::new(2));
+    let blocker = Arc::clone(&barrier);
+    application.spawn(async move {
+        blocker.wait();
+        blocker.wait();
+    });
+    barrier.wait();
+    let request = system_request(SystemActor::MemberList, &());
+    let call = async { timeout(TIMEOUT, connection.call(request, Instant::now() + 2 * TIMEOUT)).await };
+    let answer = other.block_on(call);
+    barrier.wait();
+    assert!(matches!(answer, Ok(Ok(_))), "{answer:?}");
 }
 
 #[tokio::test(start_paused = true)]
