@@ -7,6 +7,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use gristmill_support::postgres::Server;
@@ -78,6 +79,7 @@ impl Member {
     /// the output.
     async fn run(self, shapes: &[Shape], bytes: usize, active: usize) -> Option<String> {
         static RUNS: AtomicUsize = AtomicUsize::new(0);
+        static CONFINED: Mutex<()> = Mutex::new(());
         let name = format!("budget_{}", RUNS.fetch_add(1, Ordering::Relaxed));
         let server = Server::shared().await?;
         let limit = 2 * self.budget;
@@ -89,7 +91,11 @@ impl Member {
         command.arg(self.callers.to_string()).args(&scans);
         // Pages of the program that are not cached yet would count against the cgroup, which then thrashes.
         drop(fs::read(self.program).unwrap());
-        let output = command.output().unwrap();
+        let output = {
+            // A member grows by a quarter of its budget in 100 ms, so another must not keep its check from the CPU.
+            let _alone = self.is_confined.then(|| CONFINED.lock());
+            command.output().unwrap()
+        };
         assert!(output.status.success(), "{scans:?}: {output:?}");
 
         let output = String::from_utf8(output.stdout).unwrap();
