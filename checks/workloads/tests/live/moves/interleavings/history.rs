@@ -263,11 +263,23 @@ impl History {
                 self.schedule(FETCH_TIMEOUT, member, Message::Fetched(request, None));
             }
             InternalEffect::AnswerFetch(request, reply) => {
+                if let Some(reply) = &reply {
+                    self.check_answer(member, self.askers[&request], reply);
+                }
                 self.send(self.askers[&request], Message::Fetched(request, reply));
             }
             InternalEffect::RequestDrain { .. } | InternalEffect::Expedite(..) => {}
             InternalEffect::RequestDiscard { .. } => unreachable!("no clusters merge"),
         }
+    }
+
+    /// Few histories turn these mistakes into a wrong state, and an eviction would excuse the loss of one.
+    fn check_answer(&self, holder: usize, asker: usize, reply: &FetchReply) {
+        let Node { status, view, .. } = &self.nodes[holder];
+        let seed = self.seed;
+        assert!(*status != Status::Gone || reply.offers.is_empty(), "seed {seed}: an evicted member offers a parcel");
+        let is_asker_gone = view.get(&asker) == Some(&Status::Gone);
+        assert!(!is_asker_gone || reply.released.is_empty(), "seed {seed}: a parcel is released to an evicted member");
     }
 
     fn perform_public(&mut self, member: usize, effect: Effect) {
