@@ -339,12 +339,13 @@ impl<T> Queue<T> {
         causes_queue && self.permits.has_committed
     }
 
-    /// Decides whether it takes part in a drain. Returns the permits that then have to return.
+    /// Decides whether it takes part in a drain. Returns the permits that then have to return. Loads take part too, or
+    /// the baseline would include their queue.
     pub(super) fn join_drain(&mut self, now: Micros, window: &Window) -> u32 {
         // The waiters of any queue would take what the other queues and members leave in the drain.
         let has_backlog = self.waiting() > 0 && window.baseline.calls_exceed_capacity();
         let causes_load = self.class == Class::Background || has_backlog || self.is_saturated(now);
-        let drains = causes_load && self.permits.has_committed;
+        let drains = causes_load && self.delays_commits();
         if drains {
             self.suspend_rounds(now);
         }

@@ -86,7 +86,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "NoDrain",
         rule: "flood_is_shed",
         file: "core/src/admission/queue.rs",
-        text: "causes_load && self.permits.has_committed",
+        text: "causes_load && self.delays_commits()",
         replacement: "!$ON && $0",
     },
     // Members that start together with the first one warm up.
