@@ -89,6 +89,13 @@ pub(crate) const DEFECTS: &[Defect] = &[
         text: "causes_load && self.delays_commits()",
         replacement: "!$ON && $0",
     },
+    Defect {
+        name: "NoDrain",
+        rule: "flood_is_shed",
+        file: "core/src/admission/baseline.rs",
+        text: "!has_backlog || self.drain.has_emptied",
+        replacement: "$ON || $0",
+    },
     // Members that start together with the first one warm up.
     Defect {
         name: "ColdStartWarmsUp",
