@@ -339,13 +339,13 @@ impl<T> Queue<T> {
         causes_queue && self.permits.has_committed
     }
 
-    /// Decides whether it takes part in a drain. Returns the permits that then have to return. Loads take part too, or
-    /// the baseline would include their queue.
+    /// Decides whether it takes part in a drain. Returns the permits that then have to return. Loads do not take part,
+    /// although they can raise the baseline: an atomic call keeps its permit while its next grain is loaded.
     pub(super) fn join_drain(&mut self, now: Micros, window: &Window) -> u32 {
         // The waiters of any queue would take what the other queues and members leave in the drain.
         let has_backlog = self.waiting() > 0 && window.baseline.calls_exceed_capacity();
         let causes_load = self.class == Class::Background || has_backlog || self.is_saturated(now);
-        let drains = causes_load && self.delays_commits();
+        let drains = causes_load && self.permits.has_committed;
         if drains {
             self.suspend_rounds(now);
         }

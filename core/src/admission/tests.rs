@@ -13,9 +13,6 @@ type Controller = Admission<&'static str>;
 
 const ONE_ROW: WorkOutcome = WorkOutcome::Succeeded { rows: 1 };
 
-/// The method of work that commits nothing.
-const LOAD: &str = "load";
-
 fn at(milliseconds: u64) -> Timestamp {
     Timestamp::from_millis(milliseconds)
 }
@@ -61,8 +58,7 @@ impl Member {
             arrive(self);
             self.now += 10;
             if let Some((method, grant)) = self.backend.pop_front() {
-                let outcome = if method == LOAD { WorkOutcome::Other } else { ONE_ROW };
-                self.controller.finish(at(self.now), grant, outcome);
+                self.controller.finish(at(self.now), grant, ONE_ROW);
                 self.completed.push(method);
             }
             while let Some((method, grant)) = self.controller.poll(at(self.now)) {
@@ -888,20 +884,6 @@ fn queue_with_a_backlog_joins_the_drain_of_a_flood() {
     member.run(95, |member| member.offer(call("add", member.now), 10));
     member.offer(call("burst", member.now), 100);
     member.run(35, |member| member.offer(call("add", member.now), 10));
-    assert!(member.backend.iter().all(|(_, grant)| grant.began < 4_000_000));
-}
-
-/// Otherwise the baseline would include their queue, and the two would raise each other.
-#[test]
-fn loads_of_grains_join_the_drain_of_a_flood() {
-    let mut member = Member::default();
-    let flood = |member: &mut Member| {
-        member.offer(Work { class: Class::Activation, ..call(LOAD, member.now) }, 10);
-        member.offer(call("add", member.now), 10);
-    };
-    member.run(400, flood);
-    assert!(member.backend.iter().any(|(method, _)| *method == LOAD));
-    member.run(member.backend.len() / 2, flood);
     assert!(member.backend.iter().all(|(_, grant)| grant.began < 4_000_000));
 }
 

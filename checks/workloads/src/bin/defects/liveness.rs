@@ -86,7 +86,7 @@ pub(crate) const DEFECTS: &[Defect] = &[
         name: "NoDrain",
         rule: "flood_is_shed",
         file: "core/src/admission/queue.rs",
-        text: "causes_load && self.delays_commits()",
+        text: "causes_load && self.permits.has_committed",
         replacement: "!$ON && $0",
     },
     Defect {
