@@ -1,15 +1,15 @@
-//! Failover with and without the database as witness, as a Markdown table. Members and PostgreSQL run in network
-//! namespaces, which needs root, with the default timing and under the load of the test `witness`.
+//! Failover with and without the database as witness. Members and PostgreSQL run in network namespaces, which needs
+//! root, with the default timing and under the load of the test `witness`.
 //!
 //! After a crash, the time runs from the fault until every grain answers a read through one surviving member. For an
 //! outage and a rolling restart, it is the longest time between two probes that every grain answered. A fault hits the
 //! oldest members, unless its name says otherwise. Without a witness, all hosts are seeds.
 //!
 //! Under stress, each member runs 60 statements of 0.5 s per second, has 100 tasks that yield every 8 ms on two worker
-//! threads, and is 20 ms away from the database. Every answer is slow then, so the table also gives the time until the
+//! threads, and is 20 ms away from the database. Every answer is slow then, so the output also has the time until the
 //! survivor has evicted the failed members, and that of a first read of all grains in a cluster without a fault.
 //!
-//! `REPS` (5) is the number of rounds, each with a new cluster. `ONLY` selects rows by comma-separated substrings.
+//! `REPS` (5) is the number of rounds, each with a new cluster. `ONLY` selects cases by comma-separated substrings.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // it reports by failing
 
 use std::ops::Range;
@@ -17,7 +17,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use gristmill_benches::{repetitions, wanted};
+use gristmill_benches::{repetitions, report, wanted};
 use gristmill_support::lab::Lab;
 use gristmill_support::wait::eventually_blocking;
 use gristmill_support::witness::database::Database;
@@ -31,7 +31,7 @@ use gristmill_support::witness::replica::Replica;
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 const OUTAGE: Duration = Duration::from_secs(5);
 
-/// The name of each row, the number of members, and the fault.
+/// The name of each case, the number of members, and the fault.
 const CASES: [(&str, usize, Fault); 15] = [
     ("no fault: the first read of all grains, two members", 2, Fault::None),
     ("the older of two hosts vanishes", 2, Fault::Vanish(0..1)),
@@ -49,6 +49,9 @@ const CASES: [(&str, usize, Fault); 15] = [
     ("longest gap: rolling restart of two members", 2, Fault::RollingRestart),
     ("longest gap: rolling restart of five members", 5, Fault::RollingRestart),
 ];
+
+const SETUPS: [(&str, Setup); 3] =
+    [("with a witness", Setup::Witness), ("under stress", Setup::WitnessUnderStress), ("with seeds", Setup::Seeds)];
 
 enum Fault {
     None,
@@ -79,18 +82,25 @@ struct Times {
 
 fn main() {
     run_if_node();
-    println!("| seconds: min / median / max of {} rounds | with a witness | under stress | without |", repetitions());
-    println!("| --- | --- | --- | --- |");
-    for (name, size, fault) in CASES.iter().filter(|(name, ..)| wanted(name)) {
-        let measure = |setup| summary((0..repetitions()).filter_map(|_| round(*size, fault, setup)).collect());
-        let calm = measure(Setup::Witness);
-        let stressed = measure(Setup::WitnessUnderStress);
-        let without = match fault {
+    for (case, size, fault) in CASES.iter().filter(|(case, ..)| wanted(case)) {
+        for (name, setup) in SETUPS {
             // Only a member with a witness withdraws, so the gap would never end.
-            Fault::LosesDatabase => "not measured".into(),
-            _ => measure(Setup::Seeds),
-        };
-        println!("| {name} | {calm} | {stressed} | {without} |");
+            if matches!((fault, setup), (Fault::LosesDatabase, Setup::Seeds)) {
+                continue;
+            }
+            let rounds = Vec::from_iter((0..repetitions()).filter_map(|_| round(*size, fault, setup)));
+            report_times(case, name, rounds.iter().map(|times| times.answer));
+            report_times(case, &format!("{name}: eviction"), rounds.iter().filter_map(|times| times.eviction));
+            let stops = repetitions() - rounds.len() as u64;
+            report(case, format_args!("{name}: the survivors stop"), "rounds", vec![stops as f64]);
+        }
+    }
+}
+
+fn report_times(case: &str, metric: &str, times: impl Iterator<Item = Duration>) {
+    let seconds = Vec::from_iter(times.map(|time| time.as_secs_f64()));
+    if !seconds.is_empty() {
+        report(case, metric, "s", seconds);
     }
 }
 
@@ -193,21 +203,4 @@ fn longest_gap(caller: &Replica, operation: Operation, fault: impl FnOnce()) -> 
         drop(running);
         probes.join().unwrap()
     })
-}
-
-fn summary(rounds: Vec<Times>) -> String {
-    let Some(mut text) = spread(rounds.iter().map(|times| times.answer)) else { return "the survivors stop".into() };
-    if let Some(evictions) = spread(rounds.iter().filter_map(|times| times.eviction)) {
-        text += &format!("; evicted after {evictions}");
-    }
-    match repetitions() - rounds.len() as u64 {
-        0 => text,
-        stopped => format!("{text}; the survivors stop in {stopped} rounds"),
-    }
-}
-
-fn spread(times: impl Iterator<Item = Duration>) -> Option<String> {
-    let mut seconds: Vec<_> = times.map(|time| time.as_secs_f64()).collect();
-    seconds.sort_by(f64::total_cmp);
-    Some(format!("{:.2} / {:.2} / {:.2}", seconds.first()?, seconds[seconds.len() / 2], seconds.last()?))
 }

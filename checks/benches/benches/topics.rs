@@ -240,7 +240,11 @@ fn report_all(subscribers: u32, results: &BTreeMap<&str, Vec<(f64, f64)>>) {
             && let Some(untyped) = results.get(&*format!("topic {place}"))
         {
             let ratios = runs.iter().zip(untyped).map(|((typed, _), (untyped, _))| typed / untyped).collect();
-            report(case, format_args!("x{subscribers} relative to untyped"), "ratio", ratios);
+            report(case, format_args!("x{subscribers} relative to untyped"), "times", ratios);
+        }
+        if let Some(nats) = results.get("NATS").filter(|_| *case != "NATS") {
+            let ratios = runs.iter().zip(nats).map(|((own, _), (nats, _))| own / nats).collect();
+            report(case, format_args!("x{subscribers} throughput relative to NATS"), "times", ratios);
         }
     }
 }

@@ -19,12 +19,13 @@ use crate::grains::{BATCH, Mailer, MailerClient};
 use crate::work::{self, Mail};
 use crate::{TIMEOUT, await_empty};
 
-/// With the shape, the number of tenants, and the part of `DRAINED` that it runs.
+/// With the shape, the number of tenants, and the part of `DRAINED` that it runs. `ONLY` is split at commas, so no name
+/// has one.
 const CASES: [(&str, &str, u64, u64); 4] = [
-    ("cost, 10 tenants", "limited", 10, 1),
-    ("cost, 1,000 tenants", "limited", 1_000, 1),
-    ("cost, 10 tenants under one rate", "paced", 10, 10),
-    ("cost, 1,000 tenants under one rate", "paced", 1_000, 10),
+    ("cost with 10 tenants", "limited", 10, 1),
+    ("cost with 1000 tenants", "limited", 1_000, 1),
+    ("cost under one rate with 10 tenants", "paced", 10, 10),
+    ("cost under one rate with 1000 tenants", "paced", 1_000, 10),
 ];
 
 /// A paced step takes so long that the rate and the concurrency take turns at being the limit.
@@ -57,26 +58,26 @@ pub(crate) async fn measure(server: &Server) {
 
         for (System { name, .. }, of_system) in systems.iter().zip(&costs) {
             let values = |value: fn(&Cost) -> f64| Vec::from_iter(of_system.iter().map(value));
-            report(case, format_args!("{name}: database CPU"), "µs", values(|cost| cost.database_cpu));
-            report(case, format_args!("{name}: rows written"), "rows", values(|cost| cost.rows));
-            report(case, format_args!("{name}: own CPU"), "µs", values(|cost| cost.own_cpu));
-            report(case, format_args!("{name}: throughput"), "jobs/s", values(|cost| 1e6 / cost.time));
+            let case = format!("{case}: {name}");
+            report(&case, "database CPU", "us", values(|cost| cost.database_cpu));
+            report(&case, "rows written", "rows", values(|cost| cost.rows));
+            report(&case, "own CPU", "us", values(|cost| cost.own_cpu));
+            report(&case, "throughput", "jobs/s", values(|cost| 1e6 / cost.time));
         }
         for (System { name, .. }, other) in systems.iter().zip(&costs).skip(1) {
-            let ratios = costs[0].iter().zip(other).map(|(own, other)| own.database_cpu / other.database_cpu);
-            report(case, format_args!("database CPU relative to {name}"), "times", ratios.collect());
+            let ratios = costs[0].iter().zip(other).map(|(own, other)| other.time / own.time).collect();
+            report(format_args!("{case}: Gristmill"), format_args!("throughput relative to {name}"), "times", ratios);
         }
     }
 }
 
 /// This program comes first. River has no rate.
 fn systems(shape: &'static str) -> Vec<System> {
-    let given = |name, variable, shape| Some(System { name, program: env::var_os(variable)?.into(), shape });
+    let river = |name, shape| Some(System { name, program: env::var_os("RIVER")?.into(), shape });
     let mut systems = vec![System { name: "Gristmill", program: env::current_exe().unwrap(), shape }];
-    systems.extend(given("the last release", "RELEASED", shape));
     if shape == "limited" {
-        systems.extend(given("River with a queue for each tenant", "RIVER", shape));
-        systems.extend(given("River with one queue", "RIVER", "unlimited"));
+        systems.extend(river("River with a queue for each tenant", shape));
+        systems.extend(river("River with one queue", "unlimited"));
     }
     systems
 }

@@ -8,8 +8,8 @@
 //! | `fairness with durable calls` | the same if all jobs come from other grains, with `turn.send` |
 //!
 //! Each tenant has a limit of five jobs at a time. `DRAINED` (20000) and `BACKLOG` (1000000) are the numbers of jobs.
-//! The memory is that of the whole process, so select one case to measure it. `.ci/queues` adds the last release
-//! and River to `cost`, through `RELEASED` and `RIVER`.
+//! The memory is that of the whole process, so select one case to measure it. `.ci/performance` adds River to
+//! `cost`, through `RIVER`.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 mod cost;
@@ -38,9 +38,9 @@ const TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// With the duration of a step in milliseconds, and the number of grains that share the tenants.
 const DRAINS: [(&str, u64, u32); 3] = [
-    ("drain, steps of 10 ms", 10, 1),
-    ("drain, empty steps", 0, 1),
-    ("drain, empty steps, a grain for each tenant", 0, TENANTS),
+    ("drain of steps of 10 ms", 10, 1),
+    ("drain of empty steps in one grain", 0, 1),
+    ("drain of empty steps in a grain for each tenant", 0, TENANTS),
 ];
 
 /// Returns the jobs per second, from the end of the pause until no job is left.

@@ -3,8 +3,8 @@
 //! The scale is logarithmic and bars begin at the baseline, so half as fast and twice as fast have the same length. The
 //! chart has no background, and its colours have a contrast of more than 4:1 with both white and black.
 
-use crate::figures::Figure;
-use crate::results::{Results, Value};
+use crate::comparisons::{Comparison, Group};
+use crate::results::{Results, round};
 
 const GREY: &str = "#72787f";
 const FASTER: &str = "#2f78d6";
@@ -16,11 +16,6 @@ const ROW: f64 = 18.0;
 const PLOT_LEFT: f64 = 250.0;
 const PLOT_RIGHT: f64 = 570.0;
 
-struct Bar<'a> {
-    figure: &'a Figure,
-    value: Value<'a>,
-}
-
 struct Chart {
     /// The powers of two at the ends of the scale.
     lowest: i32,
@@ -30,26 +25,24 @@ struct Chart {
     elements: Vec<String>,
 }
 
-/// Returns `None` if a ratio is missing, so that a partial chart never replaces a complete one.
-pub(crate) fn svg(figures: &[Figure], results: &Results<'_>) -> Option<String> {
-    let ratios = figures.iter().filter(|figure| figure.is_throughput_ratio());
-    let bars = ratios.map(|figure| Some(Bar { figure, value: results.get(figure)? })).collect::<Option<Vec<_>>>()?;
-    let mut chart = Chart::spanning(&bars);
-    for group in bars.chunk_by(|one, next| one.figure.group == next.figure.group) {
-        chart.heading(group.first()?.figure.group);
-        for bar in group {
-            chart.bar(bar);
+pub(crate) fn svg(groups: &[Group], results: &Results) -> String {
+    let ratio = |comparison: &Comparison| results.get(&comparison.ratio).unwrap().median;
+    let ratios = Vec::from_iter(groups.iter().flat_map(|group| &group.comparisons).map(ratio));
+    let mut chart = Chart::spanning(&ratios);
+    for group in groups {
+        chart.heading(group.heading);
+        for comparison in &group.comparisons {
+            chart.bar(comparison.label, ratio(comparison));
         }
     }
     chart.axis();
-    Some(chart.finish())
+    chart.finish()
 }
 
 impl Chart {
-    fn spanning(bars: &[Bar<'_>]) -> Self {
-        let medians = || bars.iter().map(|bar| bar.value.median);
-        let lowest = medians().fold(0.5, f64::min).log2().floor() as i32;
-        let highest = medians().fold(2.0, f64::max).log2().ceil() as i32;
+    fn spanning(ratios: &[f64]) -> Self {
+        let lowest = ratios.iter().copied().fold(0.5, f64::min).log2().floor() as i32;
+        let highest = ratios.iter().copied().fold(2.0, f64::max).log2().ceil() as i32;
         Self { lowest, highest, y: -6.0, elements: Vec::new() }
     }
 
@@ -58,16 +51,16 @@ impl Chart {
         self.text(4.0, r#" font-weight="bold""#, text);
     }
 
-    fn bar(&mut self, Bar { figure, value }: &Bar<'_>) {
+    fn bar(&mut self, label: &str, ratio: f64) {
         self.y += ROW;
-        self.text(16.0, "", &figure.label);
-        let colour = if value.median < 1.0 { SLOWER } else { FASTER };
-        let left = self.x(value.median.min(1.0));
-        let right = self.x(value.median.max(1.0));
+        self.text(16.0, "", label);
+        let colour = if ratio < 1.0 { SLOWER } else { FASTER };
+        let left = self.x(ratio.min(1.0));
+        let right = self.x(ratio.max(1.0));
         self.rectangle(left, right - left, 10.0, colour);
         self.rectangle(self.x(1.0) - 0.5, 1.0, ROW, GREY);
         let style = format!(r#" text-anchor="end" font-weight="bold" fill="{colour}""#);
-        self.text(WIDTH - 8.0, &style, &format!("{}×", value.format(value.median)));
+        self.text(WIDTH - 8.0, &style, &format!("{}×", round(ratio)));
     }
 
     fn axis(&mut self) {

@@ -1,94 +1,82 @@
-//! Measures the headline figures, prints them as a Markdown table, and draws them as a chart.
+//! Measures the figures of the documentation, and writes them into `docs/performance.md`, its charts and the README.
 //!
-//! ```console
-//! $ cargo run --profile bench -p gristmill-benches --example headline
-//! $ cargo run --profile bench -p gristmill-benches --example headline -- target/headline.tsv
-//! ```
+//! `.ci/performance` builds the other systems, and then starts this program. It is an example so that `cargo bench`
+//! does not run everything twice.
 //!
-//! The first command runs the benchmarks and saves their `RESULT` lines. The second only reads such a file, in which a
-//! later line replaces an earlier one. It is an example so that `cargo bench` does not run everything twice.
+//! The arguments are names of [runs](runs::ALL). Their results are added to those of earlier runs, which are in
+//! `target/performance/results.tsv`. Without arguments, that file is replaced and everything runs. The pages change
+//! only if the file has all their figures, from one version on one machine.
 //!
-//! With `ONLY`, the new lines are added to the saved ones. The chart is written only if all of its ratios exist.
-//!
-//! | variable | default | meaning |
-//! | --- | --- | --- |
-//! | `ONLY` | all | the names of the runs, separated by commas: see [`runs`] |
-//! | `RESULTS` | `target/headline.tsv` | where the results are saved |
-//! | `CHART` | `docs/performance.svg` | where the chart is written |
-//! | `PROFILE` | `bench` | the Cargo profile of the benchmarks |
-//!
-//! Other variables, such as `REPS` and `LOOP_MS`, reach all benchmarks. The program fails if a benchmark fails, or does
-//! not report one of its figures.
-#![allow(clippy::unwrap_used, clippy::expect_used)] // reports by failing
+//! If `RELEASED` is the workspace of a release, the program [compares](release) the working tree with that instead.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // reports by failing
 
 mod chart;
-mod figures;
+mod comparisons;
+mod machine;
+mod page;
+mod release;
 mod results;
 mod runs;
-mod table;
+mod tables;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::{env, fs};
 
+use crate::page::Page;
 use crate::results::Results;
-use crate::runs::{Outcome, Run};
+use crate::runs::workspace;
 
 fn main() -> ExitCode {
-    let runs = runs::all();
-    let mut problems = Vec::new();
-    let lines = match env::args_os().nth(1) {
-        Some(saved) => fs::read_to_string(saved).expect("the argument is a file of results"),
-        None => measure(&runs, &mut problems),
-    };
-    let results = Results::parse(&lines);
-    let figures: Vec<_> = runs.into_iter().flat_map(|run| run.figures).collect();
-    print!("{}", table::markdown(&figures, &results));
-    match chart::svg(&figures, &results) {
-        Some(chart) => write(&path("CHART", "docs/performance.svg"), &chart),
-        None => eprintln!("no chart was written, because the results lack a throughput ratio"),
+    let names = Vec::from_iter(env::args().skip(1));
+    if let Some(released) = env::var_os("RELEASED") {
+        release::compare(Path::new(&released), &names);
+        return ExitCode::SUCCESS;
     }
-    for problem in &problems {
-        eprintln!("error: {problem}");
+
+    let setup = machine::describe();
+    // A page that lacks a marker fails here, and not after an hour.
+    pages(&setup, &Results::parse(""));
+    let results = measure(&setup, &names);
+    let pages = pages(&setup, &results);
+    let missing = Vec::from_iter(pages.iter().flat_map(|page| &page.missing));
+    if let Some(first) = missing.first() {
+        eprintln!("the pages are unchanged, because {} figures are missing, such as {first}", missing.len());
+        return if names.is_empty() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
     }
-    if problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    for page in &pages {
+        write(&page.path, &page.text);
+    }
+    write(&workspace().join("docs/performance.svg"), &chart::svg(&comparisons::all(), &results));
+    ExitCode::SUCCESS
 }
 
-/// Returns the `RESULT` lines of the selected runs, after the saved ones if `ONLY` is set.
-fn measure(runs: &[Run], problems: &mut Vec<String>) -> String {
-    let file = path("RESULTS", "target/headline.tsv");
-    let mut all = if env::var_os("ONLY").is_some() && file.exists() { read_lines(&file) } else { String::new() };
-    for run in select(runs) {
-        let Outcome { lines, status } = run.execute();
-        if !status.success() {
-            problems.push(format!("the run `{}` has failed with {status}", run.name));
-        }
-        let results = Results::parse(&lines);
-        for figure in run.figures.iter().filter(|figure| results.get(figure).is_none()) {
-            problems.push(format!("the run `{}` has no value for `{}`, `{}`", run.name, figure.case, figure.metric));
-        }
-        all += &lines;
+/// The file of the results begins with the setup, so that those of another version or machine are discarded.
+fn measure(setup: &str, names: &[String]) -> Results {
+    let runs = runs::select(runs::ALL, names);
+    runs::build(&runs, workspace());
+    let file = workspace().join("target/performance/results.tsv");
+    let earlier = fs::read_to_string(&file).ok().filter(|lines| !names.is_empty() && lines.starts_with(setup));
+    let mut lines = earlier.unwrap_or_else(|| format!("{setup}\n"));
+    for run in runs {
+        lines += &run.execute(workspace());
         // After each run, so that an interruption loses only one.
-        write(&file, &all);
+        write(&file, &lines);
     }
-    all
+    Results::parse(&lines)
 }
 
-fn select(runs: &[Run]) -> Vec<&Run> {
-    let Ok(only) = env::var("ONLY") else { return runs.iter().collect() };
-    let names: Vec<_> = runs.iter().map(|run| run.name).collect();
-    let find = |name| runs.iter().find(|run| run.name == name).unwrap_or_else(|| panic!("ONLY takes {names:?}"));
-    only.split(',').map(find).collect()
-}
-
-/// The default is relative to the workspace.
-fn path(variable: &str, default: &str) -> PathBuf {
-    env::var_os(variable).map_or_else(|| runs::workspace().join(default), PathBuf::from)
-}
-
-/// Ends the last line too, which an editor may have left open.
-fn read_lines(path: &Path) -> String {
-    fs::read_to_string(path).unwrap().lines().flat_map(|line| [line, "\n"]).collect()
+fn pages(setup: &str, results: &Results) -> [Page; 2] {
+    let mut performance = Page::read("docs/performance.md");
+    performance.replace("setup", setup);
+    for table in tables::of_performance() {
+        performance.fill(&table, results);
+    }
+    let mut readme = Page::read("README.md");
+    for table in tables::of_readme() {
+        readme.fill(&table, results);
+    }
+    [performance, readme]
 }
 
 fn write(path: &Path, text: &str) {

@@ -1,54 +1,93 @@
 //! The `RESULT` lines of benchmarks, as `gristmill_benches::report` prints them.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
-use crate::figures::Figure;
-
-/// By case and metric.
-pub(crate) struct Results<'a>(BTreeMap<(&'a str, &'a str), Value<'a>>);
-
-/// One measurement over all its rounds.
-#[derive(Clone, Copy)]
-pub(crate) struct Value<'a> {
-    pub(crate) unit: &'a str,
-    pub(crate) median: f64,
-    pub(crate) least: f64,
-    pub(crate) greatest: f64,
+/// Names one line.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Key {
+    case: String,
+    metric: String,
 }
 
-impl<'a> Results<'a> {
-    /// Ignores other lines.
-    pub(crate) fn parse(text: &'a str) -> Self {
+pub(crate) struct Results(BTreeMap<Key, Value>);
+
+/// One measurement over all its rounds.
+pub(crate) struct Value {
+    unit: String,
+    pub(crate) median: f64,
+    least: f64,
+    greatest: f64,
+}
+
+impl Key {
+    pub(crate) fn new(case: impl Into<String>, metric: impl Into<String>) -> Self {
+        Self { case: case.into(), metric: metric.into() }
+    }
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "`{}`, `{}`", self.case, self.metric)
+    }
+}
+
+impl Results {
+    /// Ignores other lines. A later line replaces an earlier one.
+    pub(crate) fn parse(text: &str) -> Self {
         let mut results = BTreeMap::new();
         for line in text.lines().filter(|line| line.starts_with("RESULT\t")) {
             let [_, case, metric, unit, median, least, greatest, _] = line.split('\t').collect::<Vec<_>>()[..] else {
                 panic!("a result has eight fields: {line}");
             };
             let number = |text: &str| text.parse().expect(line);
-            let value = Value { unit, median: number(median), least: number(least), greatest: number(greatest) };
-            results.insert((case, metric), value);
+            let value =
+                Value { unit: unit.into(), median: number(median), least: number(least), greatest: number(greatest) };
+            results.insert(Key::new(case, metric), value);
         }
         Self(results)
     }
 
     /// A ratio is missing if its loops were too short for one of its sides to complete an operation.
-    pub(crate) fn get(&self, figure: &Figure) -> Option<Value<'a>> {
-        self.0
-            .get(&(&*figure.case, &*figure.metric))
-            .copied()
-            .filter(|value| value.unit != "times" || value.median.is_normal())
+    pub(crate) fn get(&self, key: &Key) -> Option<&Value> {
+        self.0.get(key).filter(|value| value.unit != "times" || value.median.is_normal())
     }
 }
 
-impl Value<'_> {
-    /// Rounds a number of this measurement for a reader.
-    pub(crate) fn format(&self, number: f64) -> String {
-        let places = match self.unit {
-            "calls" | "grains" => 0,
-            _ if number >= 100.0 => 0,
-            _ if number >= 10.0 => 1,
-            _ => 2,
+impl Value {
+    /// The rounded median. Only a time, a size or a percentage has its unit, because a heading names the others.
+    pub(crate) fn median_text(&self) -> String {
+        let unit = match &*self.unit {
+            "us" | "us/op" => " µs",
+            "ms" => " ms",
+            "s" => " s",
+            "B/op" => " B",
+            "KB" => " KB",
+            "MB" => " MB",
+            "%" => " %",
+            _ => "",
         };
-        format!("{number:.places$}")
+        round(self.median) + unit
+    }
+
+    pub(crate) fn range_text(&self) -> String {
+        format!("{} to {}", round(self.least), round(self.greatest))
+    }
+}
+
+/// Keeps two or three significant digits, and separates thousands.
+pub(crate) fn round(number: f64) -> String {
+    match number {
+        0.0 => "0".into(),
+        ..10.0 => format!("{number:.2}"),
+        ..999.5 => format!("{number:.0}"),
+        _ => {
+            let step = 10_f64.powf(number.log10().floor() - 2.0);
+            let mut digits = format!("{:.0}", (number / step).round() * step);
+            for position in (1..digits.len()).rev().skip(2).step_by(3) {
+                digits.insert(position, ',');
+            }
+            digits
+        }
     }
 }

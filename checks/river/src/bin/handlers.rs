@@ -32,7 +32,7 @@ const SYSTEMS: [System; 3] = [System::River, System::Gristmill { wakes: true }, 
 /// Each order whose step has run, with the time.
 static MAILS: Mutex<Vec<(i64, Instant)>> = Mutex::new(Vec::new());
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 enum System {
     River,
     Gristmill { wakes: bool },
@@ -87,6 +87,16 @@ impl Mailer {
 
 fn send_mail(order: i64) {
     MAILS.lock().unwrap().push((order, Instant::now()));
+}
+
+impl System {
+    fn name(self) -> &'static str {
+        match self {
+            Self::River => "River",
+            Self::Gristmill { wakes: false } => "Gristmill",
+            Self::Gristmill { wakes: true } => "Gristmill with wakes",
+        }
+    }
 }
 
 impl Handler {
@@ -200,10 +210,12 @@ async fn latencies(server: &Server, system: System) -> Vec<f64> {
     latencies
 }
 
-fn median(values: impl IntoIterator<Item = f64>) -> f64 {
-    let mut values = Vec::from_iter(values);
+/// Prints a line in the format of `gristmill_benches::report`.
+fn report(case: &str, metric: &str, unit: &str, mut values: Vec<f64>) {
     values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
+    let count = values.len();
+    let [median, least, greatest] = [count / 2, 0, count - 1].map(|index| values[index]);
+    println!("RESULT\t{case}\t{metric}\t{unit}\t{median:.3}\t{least:.3}\t{greatest:.3}\t{count}");
 }
 
 fn setting(name: &str, default: i64) -> i64 {
@@ -214,8 +226,6 @@ fn setting(name: &str, default: i64) -> i64 {
 async fn main() {
     let server = Server::start_with("handlers", "fsync=on max_connections=300").await.unwrap();
     let orders = setting("ORDERS", 10_000);
-    println!("| handlers | system | commits/s | relative to River | mails/s | relative to River |");
-    println!("| --- | --- | --- | --- | --- | --- |");
     for handlers in [1, CONNECTIONS as usize] {
         let mut rounds = Vec::new();
         for round in 0..setting("REPS", 3) as usize {
@@ -226,19 +236,16 @@ async fn main() {
             rounds.push(results);
         }
         for (index, system) in SYSTEMS.iter().enumerate() {
-            let [commits, mails] = [0, 1].map(|measure| {
-                let speed = median(rounds.iter().map(|round| round[index][measure]));
-                let ratio = median(rounds.iter().map(|round| round[index][measure] / round[0][measure]));
-                format!("{speed:.0} | {ratio:.2}")
-            });
-            println!("| {handlers} | {system:?} | {commits} | {mails} |");
+            let case = format!("handlers x{handlers}: {}", system.name());
+            for (measure, metric) in ["throughput of commits", "throughput of mails"].into_iter().enumerate() {
+                let ratios = rounds.iter().map(|round| round[index][measure] / round[0][measure]).collect();
+                report(&case, metric, "op/s", rounds.iter().map(|round| round[index][measure]).collect());
+                report(&case, &format!("{metric} relative to River"), "times", ratios);
+            }
         }
     }
 
-    println!("\n| system | median latency | maximum |\n| --- | --- | --- |");
     for system in SYSTEMS {
-        let latencies = latencies(&server, system).await;
-        let maximum = latencies.iter().copied().fold(0.0, f64::max);
-        println!("| {system:?} | {:.1} ms | {maximum:.1} ms |", median(latencies));
+        report(&format!("handlers: {}", system.name()), "latency", "ms", latencies(&server, system).await);
     }
 }
