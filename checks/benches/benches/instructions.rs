@@ -16,7 +16,7 @@
 //! | `stored-integer` | a stored struct grain adds an integer, and commits it to `MemoryStorage` |
 //! | `stored-large`, `stored-large-checked` | the same, but the state has 10 KB |
 //! | `keyed-fields` | like `stored-integer`, with ten fields and an idempotency key; also counts the canonical form |
-//! | `job` | a stored struct grain starts a job of ten steps, and a read waits for its end; under Valgrind, these jobs also wait for admission |
+//! | `job` | a stored struct grain starts a job of ten steps, and a read waits for its end; 20 are in flight |
 //! | `item-integer`, `item-fields`, `item-fields-checked` | not a call, but one item of a stream |
 #![allow(clippy::unwrap_used, missing_docs)] // a benchmark reports by failing
 
@@ -38,6 +38,8 @@ use tokio::task::JoinSet;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const IN_FLIGHT: u64 = 1_000;
+/// More jobs would wait for admission under Valgrind, and the count would be that of their timers.
+const JOBS_IN_FLIGHT: u64 = 20;
 
 /// The calls after which a grain keeps its task.
 const WARM_UP_CALLS: u64 = 5;
@@ -223,11 +225,16 @@ async fn start(host: ClusterConfigBuilder) -> ClusterContext {
     if env::var_os("LOCAL").is_some() { host } else { caller }
 }
 
+struct Load {
+    calls: u64,
+    in_flight: u64,
+}
+
 /// Each caller is a task with a grain of its own.
 macro_rules! call {
-    ($calls:expr, $host:expr, $client:ident, |$grain:ident $(, $number:ident)?| $call:expr) => {{
+    ($load:expr, $host:expr, $client:ident, |$grain:ident $(, $number:ident)?| $call:expr) => {{
         let context = start($host).await;
-        let grains: Vec<_> = (0..IN_FLIGHT).map(|name| $client::new(&context, name.to_string())).collect();
+        let grains: Vec<_> = (0..$load.in_flight).map(|name| $client::new(&context, name.to_string())).collect();
         let call_all = async |numbers: Range<u64>| {
             let mut callers = JoinSet::new();
             for $grain in grains.iter().cloned() {
@@ -242,7 +249,7 @@ macro_rules! call {
             callers.join_all().await;
         };
         call_all(0..WARM_UP_CALLS).await;
-        callgrind::count(call_all(WARM_UP_CALLS..WARM_UP_CALLS + $calls / IN_FLIGHT)).await;
+        callgrind::count(call_all(WARM_UP_CALLS..WARM_UP_CALLS + $load.calls / $load.in_flight)).await;
     }};
 }
 
@@ -260,28 +267,29 @@ macro_rules! read_stream {
 
 #[tokio::main(flavor = "current_thread")]
 async fn run(case: &str, calls: u64) {
+    let load = Load { calls, in_flight: if case == "job" { JOBS_IN_FLIGHT } else { IN_FLIGHT } };
     let echoes = || config().kind(Echoes::kind(Echoes::default));
     let tallies = || config().kind(Kind::of::<Tally>());
     let stored = |kind| config().storage(MemoryStorage::new()).kind(kind);
     let counters = || stored(Kind::of::<Counter>());
     let order = || Order::new(1);
     match case {
-        "trait-echo" => call!(calls, echoes(), RemoteClient, |grain| grain.echo(Bytes::from_static(&[7; 64]))),
-        "trait-integer" => call!(calls, echoes(), RemoteClient, |grain| grain.add(1)),
-        "trait-fields" => call!(calls, echoes(), RemoteClient, |grain| grain.place(order())),
-        "memory-integer" => call!(calls, tallies(), TallyClient, |grain| grain.add(1)),
-        "memory-fields" => call!(calls, tallies(), TallyClient, |grain| grain.place(order())),
-        "memory-fields-checked" => call!(calls, tallies(), TallyClient, |grain| grain.place_checked(Checked(order()))),
-        "read" => call!(calls, counters(), CounterClient, |grain| grain.get()),
-        "stored-integer" => call!(calls, counters(), CounterClient, |grain| grain.add(1)),
-        "stored-large" => call!(calls, stored(Kind::of::<Ledger>()), LedgerClient, |grain| grain.add(1)),
+        "trait-echo" => call!(load, echoes(), RemoteClient, |grain| grain.echo(Bytes::from_static(&[7; 64]))),
+        "trait-integer" => call!(load, echoes(), RemoteClient, |grain| grain.add(1)),
+        "trait-fields" => call!(load, echoes(), RemoteClient, |grain| grain.place(order())),
+        "memory-integer" => call!(load, tallies(), TallyClient, |grain| grain.add(1)),
+        "memory-fields" => call!(load, tallies(), TallyClient, |grain| grain.place(order())),
+        "memory-fields-checked" => call!(load, tallies(), TallyClient, |grain| grain.place_checked(Checked(order()))),
+        "read" => call!(load, counters(), CounterClient, |grain| grain.get()),
+        "stored-integer" => call!(load, counters(), CounterClient, |grain| grain.add(1)),
+        "stored-large" => call!(load, stored(Kind::of::<Ledger>()), LedgerClient, |grain| grain.add(1)),
         "stored-large-checked" => {
-            call!(calls, stored(Kind::of::<CheckedLedger>()), CheckedLedgerClient, |grain| grain.add(1));
+            call!(load, stored(Kind::of::<CheckedLedger>()), CheckedLedgerClient, |grain| grain.add(1));
         }
         "keyed-fields" => {
-            call!(calls, counters(), CounterClient, |grain, number| grain.place(order()).once(number.to_string()));
+            call!(load, counters(), CounterClient, |grain, number| grain.place(order()).once(number.to_string()));
         }
-        "job" => call!(calls, stored(Kind::of::<Worker>()), WorkerClient, |grain| {
+        "job" => call!(load, stored(Kind::of::<Worker>()), WorkerClient, |grain| {
             grain.finished_after(grain.start().await.unwrap())
         }),
         "item-integer" => read_stream!(calls, tallies(), integers),

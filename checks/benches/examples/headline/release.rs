@@ -15,7 +15,7 @@ const KEYED: &str = "keyed increment from one caller: one member,keyed increment
 const REMOTE: &str = "struct read call x100 ,struct in memory call x1 ,struct in memory call x100 ";
 
 const RUNS: &[Run] = &[
-    bench("jobs", "jobs", &[("ONLY", "in 1000 grains,with ten fields"), ("REPS", "3")]),
+    bench("jobs", "jobs", &[("ONLY", "in 1000 grains,with ten fields"), ("REPS", "1"), ("LOOP_MS", "3000")]),
     bench("turns", "turns", &[("ONLY", KEYED), ("REPS", "1")]),
     bench("first", "turns", &[("ONLY", "first"), ("GRAINS", "100000"), ("REPS", "1")]),
     bench("remote", "structs", &[("ONLY", REMOTE), ("REPS", "5"), ("LOOP_MS", "200")]),

@@ -33,7 +33,8 @@ pub(crate) const ALL: &[Run] = &[
     bench("turns", "turns", &[("ONLY", TURNS)]),
     bench("first", "turns", &[("ONLY", "first")]),
     bench("distance", "turns", &[("ONLY", "distance"), ("DISTANCES_MS", "1"), ("REPS", "3"), ("LOOP_MS", "1000")]),
-    bench("jobs", "jobs", &[("ONLY", "in 1000 grains,with ten fields"), ("REPS", "9")]),
+    // The 100 jobs end at about the same time, so a short loop would count them in steps of a tenth.
+    bench("jobs", "jobs", &[("ONLY", "in 1000 grains,with ten fields"), ("LOOP_MS", "3000")]),
     bench("queues", "queues", &[("ONLY", "cost with"), ("DRAINED", "10000"), ("REPS", "3")]),
     bench("drain", "queues", &[("ONLY", "empty steps in one grain"), ("REPS", "3")]),
     bench("fairness", "queues", &[("ONLY", "fairness"), ("BACKLOG", "100000")]),
@@ -42,6 +43,7 @@ pub(crate) const ALL: &[Run] = &[
     bench("nats", "topics", &[("ONLY", "typed there x1 ,typed there x100 ,NATS x1 ,NATS x100 ")]),
     bench("streams", "streams", &[("ONLY", "struct grain"), ("REPS", "7")]),
     bench("structs", "structs", &[("ONLY", STRUCTS), ("REPS", "21"), ("LOOP_MS", "200")]),
+    bench("instructions", "instructions", &[("ONLY", "memory-fields,stored-large"), ("ROUNDS", "1")]),
     bench("sizes", "structs", &[("ONLY", "size "), ("REPS", "3")]),
     bench("write-behind", "structs", &[("ONLY", "write-behind"), ("REPS", "3")]),
     bench("restart", "turns", &[("ONLY", "restart")]),

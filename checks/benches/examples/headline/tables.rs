@@ -35,6 +35,7 @@ pub(crate) fn of_performance() -> Vec<Table> {
         results(),
         costs(),
         struct_grains(),
+        instructions(),
         state_sizes(),
         queue_costs(),
         queue_latencies(),
@@ -88,6 +89,16 @@ fn struct_grains() -> Table {
         row("change in memory, with ten fields", "takes ten fields"),
     ];
     Table { name: "struct grains", headings: &["remote call", "per second", "relative to a trait grain"], rows }
+}
+
+fn instructions() -> Table {
+    let count = |case| median(case, "instructions");
+    let rows = vec![
+        vec![text("in memory, with ten fields"), count("memory-fields"), count("memory-fields-checked")],
+        vec![text("of a stored state of 10 KB"), count("stored-large"), count("stored-large-checked")],
+    ];
+    let headings = &["instructions of a remote change", "with `#[gristmill::value]`", "with serde's derives"];
+    Table { name: "instructions", headings, rows }
 }
 
 fn state_sizes() -> Table {
