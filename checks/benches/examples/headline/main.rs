@@ -5,7 +5,7 @@
 //!
 //! The arguments are names of [runs](runs::ALL). Their results are added to those of earlier runs, which are in
 //! `target/performance/results.tsv`. Without arguments, that file is replaced and everything runs. The pages change
-//! only if the file has all their figures, from one version on one machine.
+//! only if the file has all their figures, from one version on one machine. The run `curve` writes its chart itself.
 //!
 //! If `RELEASED` is the workspace of a release, the program [compares](release) the working tree with that instead.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // reports by failing
