@@ -29,6 +29,7 @@ use super::directory::Directory;
 use crate::node::Node;
 use crate::runtime::sync::lock;
 use crate::runtime::tasks::spawn_blocking;
+use crate::telemetry::statistics::StorageMonitor;
 
 struct BudgetDriver {
     node: Arc<Node>,
@@ -66,17 +67,16 @@ impl BudgetDriver {
         let node = &self.node;
         node.memory.reset_growth();
         let activations = node.activations.memory_uses();
+        let monitor = node.config.storage.as_ref().map(|storage| storage.monitor());
 
         // A grain could not be loaded again.
-        let is_outage = self.is_outage();
-        let reclaim = |activation| if is_outage { Reclaim::Refused } else { self.reclaim(activation, process) };
+        let may_be_down = monitor.is_some_and(StorageMonitor::may_be_down);
+        let reclaim = |activation| if may_be_down { Reclaim::Refused } else { self.reclaim(activation, process) };
         let checked = lock(&self.budget).check(node.clock.now(), process, activations, reclaim);
         let is_thrashing = lock(&self.thrashing).is_detected(node.clock.now());
+        // One slow read is not the cause of an excess.
+        let is_outage = may_be_down && monitor.is_some_and(StorageMonitor::had_outage);
         CheckResult { checked, process, is_outage, is_thrashing }
-    }
-
-    fn is_outage(&self) -> bool {
-        self.node.config.storage.as_ref().is_some_and(|storage| storage.monitor().may_be_down())
     }
 
     fn reclaim(&self, activation: ActivationId, process: Option<Process>) -> Reclaim {

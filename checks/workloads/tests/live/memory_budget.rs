@@ -3,6 +3,7 @@
 mod grains;
 
 use futures_util::future::join_all;
+use gristmill::report::Wanted;
 use gristmill::{ClusterContext, ClusterEvent, Kind};
 use gristmill_support::log::{capture_log, take_log};
 use gristmill_testkit::internal::{Action, Event, Internals as _};
@@ -163,6 +164,29 @@ fn memory_grains_may_exceed_the_budget() {
         visit_memory_grains(context, 2).await;
         sleep(SECOND * 6).await;
         assert!(problem(world, "memory_exceeded").await.to_string().contains("in use or not stored"));
+    });
+}
+
+#[test]
+fn only_a_lasting_outage_is_named_as_the_cause() {
+    run_with_budget(BUDGET, async |world, context| {
+        let names = async |cause: &str| {
+            let report = world.spawn_on(0, async |member| member.report(Wanted::default().diagnostics()).await);
+            report.await.unwrap().diagnostics.unwrap().memory.unwrap().cause.contains(cause)
+        };
+        visit_memory_grains(context, 1).await;
+        eventually(world, MINUTE, "the excess is reported", async || names("in use or not stored").await).await;
+
+        // Some of these coincide with a check of the budget.
+        for _ in 0..10 {
+            inject(world, Action::Outage, 0, SECOND * 2).await;
+            for _ in 0..17 {
+                sleep(SECOND / 4).await;
+                assert!(names("in use or not stored").await);
+            }
+        }
+        inject(world, Action::Outage, 0, SECOND * 20).await;
+        eventually(world, SECOND * 15, "the outage is named", async || names("storage backend").await).await;
     });
 }
 
