@@ -54,9 +54,9 @@ pub enum Input<E> {
     Changed,
     /// The timer of [`Effect::SetTimer`] has fired.
     Timer,
-    /// The unsaved changes are to be flushed without further delay.
+    /// The unsaved changes are to be flushed without further delay, because a deactivation waits for them.
     Expedite,
-    /// Like `Expedite`, also for all later changes, because the activation may be stopped at any time.
+    /// All changes are to be flushed at once from now on, because the activation may be stopped at any time.
     Drain,
     /// The result for [`Machine::begin_flush`](super::Machine::begin_flush). `None` if that state is already stored.
     Encoded(Result<Option<Box<Flush>>, E>),
@@ -111,6 +111,8 @@ pub(crate) struct WriteBehind<E> {
     phase: Phase,
     /// A timer is never cancelled, so it may be left from an earlier change.
     has_timer: bool,
+    /// See [`Input::Expedite`]. It lasts until the changes are encoded.
+    is_expedited: bool,
     /// See [`Input::Drain`].
     is_draining: bool,
     /// Why the latest state cannot be encoded.
@@ -142,8 +144,14 @@ enum Phase {
 
 impl<E> WriteBehind<E> {
     pub(crate) const fn new(delay: Duration) -> Self {
-        let delay_millis = wall_time::millis(delay);
-        Self { delay_millis, phase: Phase::Clean, has_timer: false, is_draining: false, invalid: None }
+        Self {
+            delay_millis: wall_time::millis(delay),
+            phase: Phase::Clean,
+            has_timer: false,
+            is_expedited: false,
+            is_draining: false,
+            invalid: None,
+        }
     }
 
     /// The time of the oldest change.
@@ -167,6 +175,10 @@ impl<E> WriteBehind<E> {
         matches!(self.phase, Phase::Requested { .. }) && !self.is_draining
     }
 
+    pub(crate) const fn is_expedited(&self) -> bool {
+        self.is_expedited
+    }
+
     pub(crate) const fn invalid(&self) -> Option<&E> {
         self.invalid.as_ref()
     }
@@ -182,10 +194,15 @@ impl<E> WriteBehind<E> {
 
     pub(crate) const fn timer_expired(&mut self) {
         self.has_timer = false;
-        self.expedite();
+        self.end_delay();
     }
 
     pub(crate) const fn expedite(&mut self) {
+        self.is_expedited = self.has_changes();
+        self.end_delay();
+    }
+
+    const fn end_delay(&mut self) {
         if let Phase::Delayed { since } = self.phase {
             self.phase = Phase::Due { since };
         }
@@ -193,7 +210,7 @@ impl<E> WriteBehind<E> {
 
     pub(crate) const fn drain(&mut self) {
         self.is_draining = true;
-        self.expedite();
+        self.end_delay();
     }
 
     /// Returns the effect for which the changes wait, unless it is in progress.
@@ -222,6 +239,7 @@ impl<E> WriteBehind<E> {
     pub(crate) const fn begin_encoding(&mut self) -> bool {
         let Some(since) = self.since() else { return false };
         self.phase = Phase::Encoding { since, next: None };
+        self.is_expedited = false;
         true
     }
 
@@ -245,6 +263,7 @@ impl<E> WriteBehind<E> {
     /// Drops the changes. Returns the error if their state was invalid.
     pub(crate) const fn clear(&mut self) -> Option<E> {
         self.phase = Phase::Clean;
+        self.is_expedited = false;
         self.invalid.take()
     }
 

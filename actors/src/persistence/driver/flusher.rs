@@ -103,7 +103,7 @@ impl Flusher<'_> {
         self.pipeline.lock().machine.has_invalid_state()
     }
 
-    /// Skips the rest of the delay of the unsaved changes.
+    /// Skips the rest of the delay of the unsaved changes, because a deactivation waits for them.
     pub(crate) fn expedite(self) {
         self.submit(write_behind::Input::Expedite);
     }
@@ -200,10 +200,21 @@ impl Flusher<'_> {
     /// The snapshot is taken after the wait, so the flush includes the changes that were made meanwhile.
     pub(super) async fn encode_when_admitted(self) -> Option<(Io, Option<AdmissionPermit>)> {
         let admission = self.backend.admission();
-        let work = Work::background(&self.backend.grain.kind, Work::FLUSH);
+        let kind = &self.backend.grain.kind;
+        let work = Work::background(kind, Work::FLUSH);
+        let admitted = async {
+            tokio::select! {
+                biased;
+                permit = admission.acquire(work, 0) => permit,
+                // As background work, it could not keep up with the activations that fill the memory.
+                () = self.wait_until(Machine::is_flush_expedited) => {
+                    admission.acquire(Work::deactivation(kind), 0).await
+                }
+            }
+        };
         let permit = tokio::select! {
             biased;
-            permit = admission.acquire(work, 0) => permit,
+            permit = admitted => permit,
             () = self.wait_until(|machine| !machine.may_delay_flush()) => Some(admission.force_acquire(work)),
         };
         // If an earlier commit is failing, the machine asks again afterwards.

@@ -47,6 +47,12 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         self.is_open() && self.write_behind.as_ref().is_some_and(|it| it.may_delay_flush())
     }
 
+    /// Whether a deactivation waits for the next flush.
+    #[must_use]
+    pub fn is_flush_expedited(&self) -> bool {
+        self.write_behind.as_ref().is_some_and(|it| it.is_expedited())
+    }
+
     /// Returns the state to encode, if a flush can begin. [`Input::Encoded`] must follow before the next call. The
     /// driver also calls this before it encodes the state of a turn, and before it ends a turn that commits.
     ///

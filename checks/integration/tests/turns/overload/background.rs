@@ -377,6 +377,28 @@ async fn jobs_that_busy_callers_start_fit_into_the_memory_budget() {
     outcomes.assert_success(100);
 }
 
+/// The callers wait for the loads of their grains, but not for the flushes.
+#[tokio::test(start_paused = true)]
+async fn import_that_writes_behind_fits_into_the_memory_budget() {
+    /// Room for about 350 grains.
+    const BUDGET: usize = 1 << 20;
+
+    let workers = TestCluster::builder().kind(Kind::of::<Worker>());
+    let fixture = Fixture::start_with(LIMITED, workers, |config| config.memory_budget(BUDGET)).await;
+    let load = Load::new(&fixture, Form::Keyed, 20).await;
+    let most = Cell::new(0);
+    let import = async |number| {
+        fixture.worker(number).finish_in_memory().await.unwrap();
+        most.set(most.get().max(fixture.context().metrics().unwrap().grain_memory_bytes));
+    };
+    let outcomes = load.open_loop(0.05 * CAPACITY, stream::iter(0..2_000).for_each_concurrent(32, import)).await;
+
+    let percent = 100 * most.get() / BUDGET as u64;
+    println!("the grains take up to {percent} % of the budget");
+    assert!((90..125).contains(&percent));
+    outcomes.assert_success(100);
+}
+
 #[tokio::test(start_paused = true)]
 async fn late_calls_cost_as_many_writes_as_punctual_ones() {
     let punctual = transactions_of_scheduled_calls(Duration::ZERO).await;
