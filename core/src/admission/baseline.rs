@@ -9,8 +9,9 @@
 //! Healthy calls cannot wait for two periods. So a higher baseline is *suspected* at once if the latency
 //! [jumps](Latency), or [rises without more throughput](MeanLatency). That opens the window. A stall, a large batch or
 //! a loss of capacity can look the same. The suspicion therefore ends if calls exceed the capacity anyway. It also ends
-//! if the load has risen, because this member could then take the whole backend from the others. If no queue needs a
-//! full drain, a short one tests a high estimate that the mean latency exceeds by half. Healthy calls can afford that.
+//! if the load has risen, because this member could then take the whole backend from the others, and if the member's
+//! own run queue explains the latency. If no queue needs a full drain, a short one tests a high estimate that the mean
+//! latency exceeds by half. Healthy calls can afford that.
 //!
 //! Background work follows no suspicion. Its own large batches would cause the next jump, and raise its target again.
 
@@ -32,6 +33,9 @@ const MAX_QUEUEING: Micros = 1_000_000;
 
 /// The recent latency falls by this fraction with each faster commit.
 const RECENT_DIVISOR: Micros = 16;
+
+/// Work passes through the run queue about this often while it holds its permit.
+const RUN_QUEUE_PASSES: Micros = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct Baseline {
@@ -118,6 +122,11 @@ impl Baseline {
         self.latency.lowest = 0;
         self.mean.note_excess();
         self.suspected = 0;
+    }
+
+    /// Whether a suspicion opens the window, although the wait for a thread explains it.
+    pub(super) const fn is_explained_by(&self, scheduling_delay: Micros) -> bool {
+        self.suspected > TARGET_MICROS / 2 && RUN_QUEUE_PASSES * scheduling_delay >= self.suspected
     }
 
     /// Whether work that began at this time takes far longer than a later commit has. It then waits for something else

@@ -172,8 +172,9 @@ impl CpuMonitor {
         sheds.then(|| self.timeout.saturating_add(self.timeout / 8))
     }
 
-    /// The probe of the latest tick has had no time to run.
-    const fn delay(&self) -> Duration {
+    /// The scheduling delay. It leaves out the probe of the latest tick, which has had no time to run.
+    #[must_use]
+    pub const fn delay(&self) -> Duration {
         self.now.saturating_sub(self.probed).saturating_sub(self.interval())
     }
 

@@ -283,7 +283,7 @@ impl<T> Queue<T> {
     #[inline]
     pub(super) fn finish(&mut self, now: Micros, grant: Grant, outcome: WorkOutcome, window: &mut Window) -> bool {
         self.permits.finish(now, grant, outcome, window);
-        if outcome == WorkOutcome::Other {
+        if !matches!(outcome, WorkOutcome::Succeeded { .. }) {
             return false;
         }
         if self.permits.in_flight == 0 && self.waiting() == 0 && !self.blocks_mailbox {

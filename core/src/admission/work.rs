@@ -60,7 +60,9 @@ pub enum WorkOutcome {
         /// The size of that commit.
         rows: u16,
     },
-    /// It has failed, or has needed no commit.
+    /// It was an attempt of an atomic call that has been given up. More permits would cause more of those.
+    Aborted,
+    /// It has failed otherwise, or has needed no commit.
     Other,
 }
 

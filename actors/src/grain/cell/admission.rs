@@ -175,7 +175,7 @@ impl Cell {
         }
         let permit = match waited {
             Ok(permit) => permit,
-            Err(Urgency::AtomicPart) if self.try_let_part_pass(message) => return false,
+            Err(Urgency::AtomicPart) if has_time(message) && self.try_let_part_pass(message, |_| true) => return false,
             Err(Urgency::AtomicPart) if admission.is_overloaded(work) => None,
             Err(_) => Some(admission.force_acquire(work)),
         };
@@ -194,21 +194,28 @@ impl Cell {
         self.is_still_wanted(message).await
     }
 
-    /// Queues a message again, behind a later part of an atomic call. That passes only other atomic calls, which have
-    /// no order. So that this one does not starve, it must have half of its time left.
-    fn try_let_part_pass(&self, message: &Envelope) -> bool {
-        let has_time = message.origin.deadline.is_some_and(|it| it.begin.elapsed() < (it.end - it.begin) / 2);
-        let find = |queue: &VecDeque<Envelope>| {
-            queue.iter().take_while(|it| it.is(Reserved::Atomic)).position(Envelope::is_later_part)
+    /// Queues an atomic call again, behind the first later part of another one that `may_pass`. A part passes only
+    /// atomic calls, which have no order.
+    pub(super) fn try_let_part_pass(&self, message: &Envelope, may_pass: impl Fn(&Envelope) -> bool) -> bool {
+        let find = |batch: &VecDeque<Envelope>, mailbox: &VecDeque<Envelope>| {
+            let mut calls = batch.iter().chain(mailbox).take(MAX_EXAMINED).take_while(|it| it.is(Reserved::Atomic));
+            calls.position(|it| may_pass(it) && it.is_later_part())
         };
-        let is_next = || lock(&self.work).as_ref().is_some_and(|work| find(&work.queue).is_some());
-        if !message.is(Reserved::Atomic) || !has_time || !is_next() {
+        let is_next =
+            || lock(&self.work).as_ref().is_some_and(|work| find(&work.queue, &self.lock().mailbox).is_some());
+        if !message.is(Reserved::Atomic) || !is_next() {
             return false;
         }
+
         self.requeue_first(message);
-        if let Some(work) = &mut *lock(&self.work)
-            && let Some(part) = find(&work.queue).and_then(|position| work.queue.remove(position))
-        {
+        let mut slot = lock(&self.work);
+        let mailbox = &mut self.lock().mailbox;
+        let Some(work) = slot.as_mut() else { return true };
+        let part = find(&work.queue, mailbox).and_then(|position| match position.checked_sub(work.queue.len()) {
+            None => work.queue.remove(position),
+            Some(position) => mailbox.remove(position),
+        });
+        if let Some(part) = part {
             work.queue.push_front(part);
         }
         true
@@ -267,4 +274,9 @@ impl Cell {
 #[inline]
 fn sheds_for_queries(driver: &Driver, work: Work<'_>) -> bool {
     !driver.pipeline.serves_from_memory() && driver.backend.admission().sheds(|| work.queries())
+}
+
+/// Whether a call has half of its time left, so that it does not starve if it lets another one pass.
+fn has_time(call: &Envelope) -> bool {
+    call.origin.deadline.is_some_and(|it| it.begin.elapsed() < (it.end - it.begin) / 2)
 }

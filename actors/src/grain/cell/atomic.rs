@@ -7,6 +7,7 @@ use std::sync::Arc;
 use gristmill_core::transaction::AtomicKeys;
 use gristmill_core::transaction::atomic::{Mode, Stage};
 use smol_str::{SmolStr, format_smolstr};
+use tokio::time::Instant;
 
 use super::Cell;
 use super::transactions::InternalStep;
@@ -42,6 +43,10 @@ impl Cell {
 
         // The permit of the first part covers the later ones, which must not wait while it holds its grain.
         if call.position() == 0 {
+            // Otherwise an older call would hold its grains while each call ahead of it waits for further ones.
+            if self.try_let_part_pass(message, |part| deadline_of(part) <= deadline_of(message)) {
+                return Ok(InternalStep::Done);
+            }
             let work = driver.work_of_wrapped(&call.method, message);
             let work = if may_commit { work } else { work.read() };
             if !self.admit(driver, message, work.at_job_depth(call.job_depth)).await
@@ -160,6 +165,10 @@ impl Cell {
             work.registration = None;
         }
     }
+}
+
+fn deadline_of(call: &Envelope) -> Option<Instant> {
+    call.origin.deadline.map(|deadline| deadline.end)
 }
 
 fn decode(message: &Envelope) -> Result<AtomicCall, GrainError> {

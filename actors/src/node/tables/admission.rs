@@ -278,6 +278,11 @@ impl Admission {
         self.permit(self.update(|controller, now| controller.force(now, &work)))
     }
 
+    /// See [`Controller::record_scheduling_delay`].
+    pub(crate) fn record_scheduling_delay(self: &Arc<Self>, delay: Duration) {
+        self.update(|controller, now| controller.record_scheduling_delay(now, delay));
+    }
+
     /// See [`Controller::backlog_of`].
     pub(crate) fn backlog_of(&self, kind: &str) -> usize {
         lock(&self.state).controller.backlog_of(kind)
@@ -380,6 +385,12 @@ impl AdmissionPermit {
         if is_stored && !self.is_suspended() {
             self.state = PermitState::Held(WorkOutcome::Succeeded { rows: u16::try_from(rows).unwrap_or(u16::MAX) });
         }
+    }
+
+    /// Returns the permit of an attempt of an atomic call that has been given up.
+    #[cfg(feature = "serde")]
+    pub(crate) fn abort(mut self) {
+        self.state = PermitState::Held(WorkOutcome::Aborted);
     }
 
     /// Lets other work have the permit, because this work waits for something other than the backend.

@@ -53,6 +53,10 @@ impl CpuLoad {
         lock(&self.state).monitor.interval()
     }
 
+    pub(crate) fn delay(&self) -> Duration {
+        lock(&self.state).monitor.delay()
+    }
+
     pub(crate) fn tick(&self, sample: Sample) -> Option<Probe> {
         let mut state = lock(&self.state);
         let probe = state.monitor.tick(sample);

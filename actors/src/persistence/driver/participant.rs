@@ -228,9 +228,11 @@ impl Participant<'_> {
         let rows = write.as_deref().map_or(0, rows_of).max(1) * (1 + call.later_parts.len());
         call.results.push(result.data());
         let answer = Next::new(self.backend, self.pipeline, mode, message, caller).pass_on(call, write).await;
-        // A duplicate has only read its answer, so its latency is not that of a commit.
-        let has_run = matches!(&answer, Ok(Ok(reply)) if reply.message != ReservedReply::Stored.name());
-        permit.finish(has_run && mode != Mode::Duplicate, rows);
+        match answer.as_ref().map(classify) {
+            Ok(Returned::Abort) | Err(_) => permit.abort(),
+            // A duplicate has only read its answer, so its latency is not that of a commit.
+            Ok(returned) => permit.finish(returned == Returned::Results && mode != Mode::Duplicate, rows),
+        }
         let answer = match answer {
             Ok(answer) => answer,
             Err(in_doubt) if mode.needs_fence() => {

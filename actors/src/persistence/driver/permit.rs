@@ -45,4 +45,12 @@ impl TurnPermit {
             admission.finish_commit(is_stored, rows);
         }
     }
+
+    /// Returns the permit of an attempt of an atomic call that has been given up.
+    #[cfg(feature = "serde")]
+    pub(super) fn abort(self) {
+        if let Some(admission) = self.admission {
+            admission.abort();
+        }
+    }
 }

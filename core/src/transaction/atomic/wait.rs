@@ -13,7 +13,7 @@
 //! | for the answer to a probe or a cancellation | 50 to 250 ms |
 //!
 //! The caller waits as long for the activations before an attempt as a grain does for a part to begin, and 250 ms for
-//! the copy of a refusal. A waiting grain notices within 20 ms that its caller has gone.
+//! the copy of a refusal. A waiting grain notices within 125 ms that its caller has gone.
 //!
 //! A grain that is slow to begin its part thus delays the changes and reads of the earlier grains once in each attempt.
 //! A slow part delays them for as long as it runs. If a later grain awaits a change of an earlier one, the limit ends

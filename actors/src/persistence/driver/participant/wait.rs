@@ -2,7 +2,7 @@
 
 use std::future::{pending, poll_fn};
 use std::pin::pin;
-use std::task::{Poll, ready};
+use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -13,9 +13,6 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::call::atomic::Probe;
 use crate::persistence::backend::GrainBackend;
 use crate::persistence::driver::pipeline::Pipeline;
-
-/// Neither a dropped call nor an outage wakes the task.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Its methods return `None` if they have stopped waiting.
 pub(super) struct Wait<'a> {
@@ -37,7 +34,7 @@ impl Wait<'_> {
             tokio::select! {
                 biased;
                 answer = &mut *answer => return Some(answer),
-                () = self.sleep_unless_pointless(began + step) => {}
+                () = self.sleep_unless_pointless(step) => {}
             }
             if self.is_pointless() {
                 break;
@@ -88,19 +85,10 @@ impl Wait<'_> {
         (self.is_caller_gone)() || self.pipeline.serves_from_memory() && self.backend.storage.monitor().is_down()
     }
 
-    /// Also checks whenever the task is woken, as it is by a cancellation.
-    async fn sleep_unless_pointless(&self, end: Instant) {
-        let mut timer = pin!(sleep(POLL_INTERVAL.min(end.saturating_duration_since(Instant::now()))));
-        poll_fn(|cx| {
-            while !self.is_pointless() {
-                ready!(timer.as_mut().poll(cx));
-                if timer.deadline() >= end {
-                    break;
-                }
-                timer.as_mut().reset(end.min(Instant::now() + POLL_INTERVAL));
-            }
-            Poll::Ready(())
-        })
-        .await;
+    /// Checks whenever the task is woken, as it is by a cancellation. A dropped call and an outage are noticed only at
+    /// the end, because thousands of grains that poll for them would take the CPU from those that they wait for.
+    async fn sleep_unless_pointless(&self, step: Duration) {
+        let mut timer = pin!(sleep(step));
+        poll_fn(|cx| if self.is_pointless() { Poll::Ready(()) } else { timer.as_mut().poll(cx) }).await;
     }
 }

@@ -8,7 +8,7 @@ use gristmill::{ClusterConfigBuilder, ClusterEvent};
 use gristmill_testkit::{TestCluster, TestNode};
 use tokio::time::{Instant, sleep};
 
-use super::database::{CAPACITY, LIMITED, SLOW_LOADS};
+use super::database::{CAPACITY, LIMITED, Model, SLOW_LOADS};
 use super::grains::{CounterClient, has_run};
 use super::load::{Form, Load, median_latency};
 use super::{Configure, Fixture, MILLISECOND, SECOND};
@@ -262,6 +262,21 @@ async fn durable_senders_keep_goodput_at_2x() {
 #[ignore = "long"]
 async fn durable_senders_keep_goodput_at_10x() {
     assert_goodput(Form::Durable, 10.0).await;
+}
+
+/// The limit is the time for which calls hold their accounts.
+#[tokio::test(start_paused = true)]
+async fn transfers_that_wait_for_each_other_keep_their_goodput() {
+    const ACCOUNTS: u32 = 200;
+    const PEAK: f64 = 400.0;
+
+    let fixture = Fixture::start(Model::Distant(100 * MILLISECOND)).await;
+    let load = Load::new(&fixture, Form::Transfer(ACCOUNTS), ACCOUNTS).await;
+    let began = Instant::now();
+    let outcomes = load.open_loop(2.0 * PEAK, sleep(5 * SECOND)).await;
+    let goodput = outcomes.goodput(began + 2 * SECOND, 3 * SECOND) / PEAK;
+    println!("goodput is {:.0} % at twice the peak: {outcomes}", 100.0 * goodput);
+    assert!(goodput >= 0.9, "goodput has collapsed");
 }
 
 #[tokio::test(start_paused = true)]

@@ -44,6 +44,8 @@ pub(super) enum Form {
     Durable,
     /// A keyed atomic call of two grains.
     Atomic,
+    /// The same for two random grains of this many, so that calls wait for each other's grains.
+    Transfer(u32),
     /// A keyed change, always of the same grain.
     Hot,
     /// A change that awaits a second one, which awaits a third.
@@ -78,7 +80,9 @@ impl Load {
             Form::Worker => prepare(grains, async |number| fixture.worker(number).is_done().await).await,
             Form::Save => prepare(grains, async |number| saver(number).count().await.map_err(CallError::Failed)).await,
             // A part costs more without a record, as in `FirstAtomic`.
-            Form::Atomic => prepare(grains, async |number| fixture.counter(number).add(u32::MAX).await).await,
+            Form::Atomic | Form::Transfer(_) => {
+                prepare(grains, async |number| fixture.counter(number).add(u32::MAX).await).await;
+            }
             _ => prepare(grains, async |number| fixture.counter(number).count().await).await,
         }
         Self { context, form, grains, next_id: Cell::new(0) }
@@ -159,6 +163,13 @@ impl Form {
             Self::Atomic | Self::FirstAtomic => {
                 let other = CounterClient::new(context, (grain + 1).to_string());
                 context.atomically((counter.add(id), other.add(id))).once(key).await.map(drop)
+            }
+            Self::Transfer(grains) => {
+                let mut random = Xoshiro256PlusPlus::seed_from_u64(id.into());
+                let from = random.random_range(0..grains);
+                let to = (from + random.random_range(1..grains)) % grains;
+                let [from, to] = [from, to].map(|grain| CounterClient::new(context, grain.to_string()));
+                context.atomically((from.add(id), to.add(id))).once(key).await.map(drop)
             }
             Self::Nested => counter.add_nested(2).await,
         };
