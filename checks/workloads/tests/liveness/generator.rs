@@ -95,6 +95,8 @@ pub(crate) fn draw(seed: u64) -> Scenario {
         generator.add_healthy_traffic();
     } else if matches!(seed % 16, 5 | 14) {
         generator.add_beginnings();
+    } else if seed % 32 == 11 {
+        generator.add_slow_standby();
     } else {
         generator.add_healthy_traffic();
         generator.add_faults();
@@ -211,6 +213,19 @@ impl Generator {
         let start = self.milliseconds(3_000, 7_000);
         let kind = FaultKind::Deploy(Deploy { action, duration });
         self.scenario.faults.push(Fault { kind, period: start..start + length });
+    }
+
+    /// A fast database has many calls in flight once its commits are slow, so the window has to open at once.
+    fn add_slow_standby(&mut self) {
+        self.scenario.speed.rows_per_second = 5_000;
+        let form = self.pick(&[Form::Plain, Form::Keyed]);
+        let arrivals = self.pick(&[Arrivals::Even, Arrivals::Random]);
+        let per_second = self.random.random_range(100.0..200.0) * self.scenario.members as f64;
+        self.scenario.healthy.push(Traffic::new(form, arrivals, per_second));
+
+        let kind = FaultKind::SlowCommits(Delay::constant(self.milliseconds(600, 1_200)));
+        let start = self.milliseconds(3_000, 7_000);
+        self.scenario.faults.push(Fault { kind, period: start..start + 8 * SECOND });
     }
 
     fn lasting_fault(&mut self) -> FaultKind {
