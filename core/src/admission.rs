@@ -172,7 +172,7 @@ impl<T> Admission<T> {
         }
     }
 
-    /// Takes the [scheduling delay](cpu::CpuMonitor::delay) of the member, which is part of each latency.
+    /// Takes the [scheduling delay](cpu::CpuMonitor::lasting_delay) of the member, which is part of each latency.
     pub fn record_scheduling_delay(&mut self, now: Timestamp, delay: Duration) {
         self.advance(now);
         if self.window.baseline.is_explained_by(micros(Timestamp::new(delay))) {

@@ -9,9 +9,9 @@
 //! Healthy calls cannot wait for two periods. So a higher baseline is *suspected* at once if the latency
 //! [jumps](Latency), or [rises without more throughput](MeanLatency). That opens the window. A stall, a large batch or
 //! a loss of capacity can look the same. The suspicion therefore ends if calls exceed the capacity anyway. It also ends
-//! if the load has risen, because this member could then take the whole backend from the others, and if the member's
-//! own run queue explains the latency. If no queue needs a full drain, a short one tests a high estimate that the mean
-//! latency exceeds by half. Healthy calls can afford that.
+//! if the load has risen, because this member could then take the whole backend from the others. Finally, it ends
+//! if a lasting scheduling delay of the member explains the latency. If no queue needs a full drain, a short one tests
+//! a high estimate that the mean latency exceeds by half. Healthy calls can afford that.
 //!
 //! Background work follows no suspicion. Its own large batches would cause the next jump, and raise its target again.
 
@@ -125,8 +125,9 @@ impl Baseline {
     }
 
     /// Whether a suspicion opens the window, although the wait for a thread explains it.
-    pub(super) const fn is_explained_by(&self, scheduling_delay: Micros) -> bool {
-        self.suspected > TARGET_MICROS / 2 && RUN_QUEUE_PASSES * scheduling_delay >= self.suspected
+    pub(super) fn is_explained_by(&self, scheduling_delay: Micros) -> bool {
+        let opens_window = self.suspected > self.measured.max(TARGET_MICROS / 2);
+        opens_window && RUN_QUEUE_PASSES * scheduling_delay >= self.suspected
     }
 
     /// Whether work that began at this time takes far longer than a later commit has. It then waits for something else

@@ -44,6 +44,9 @@ const MIN_TIMEOUT: Duration = Duration::from_millis(400);
 
 const RECOVERY_PERIOD: Duration = Duration::from_secs(5);
 
+/// A shorter backlog is a burst.
+const MIN_LASTING_DELAY: Duration = Duration::from_secs(1);
+
 /// Shedding has to reduce the delay by a quarter within this many passes through the run queue.
 const JUDGED_PASSES: u32 = 4;
 
@@ -64,6 +67,8 @@ pub struct CpuMonitor {
     /// The tick of the newest probe, and of the newest one that has run.
     spawned: Duration,
     probed: Duration,
+    /// The last tick without a delay, or without progress.
+    delayed_since: Duration,
     /// The length of the run queue when the delay reached a quarter of the default timeout.
     queued_at_first: Option<usize>,
     /// The calls that were dropped in about the last second.
@@ -118,6 +123,7 @@ impl CpuMonitor {
             now: Duration::ZERO,
             spawned: Duration::ZERO,
             probed: Duration::ZERO,
+            delayed_since: Duration::ZERO,
             queued_at_first: None,
             recent_drops: 0.0,
             shortage: None,
@@ -133,6 +139,9 @@ impl CpuMonitor {
     /// Advances the time by the [interval](Self::interval), and returns a probe if one is due.
     pub fn tick(&mut self, sample: Sample) -> Option<Probe> {
         self.now += self.interval();
+        if self.delay().is_zero() || !sample.has_progressed {
+            self.delayed_since = self.now;
+        }
         if self.detects_shortage(sample) {
             self.shortage.get_or_insert_default();
         }
@@ -172,9 +181,14 @@ impl CpuMonitor {
         sheds.then(|| self.timeout.saturating_add(self.timeout / 8))
     }
 
-    /// The scheduling delay. It leaves out the probe of the latest tick, which has had no time to run.
+    /// The scheduling delay, if a runtime that makes progress has had one for a second.
     #[must_use]
-    pub const fn delay(&self) -> Duration {
+    pub fn lasting_delay(&self) -> Option<Duration> {
+        (self.now >= self.delayed_since + MIN_LASTING_DELAY).then(|| self.delay())
+    }
+
+    /// The probe of the latest tick has had no time to run.
+    const fn delay(&self) -> Duration {
         self.now.saturating_sub(self.probed).saturating_sub(self.interval())
     }
 

@@ -60,7 +60,7 @@ pub enum WorkOutcome {
         /// The size of that commit.
         rows: u16,
     },
-    /// It was an attempt of an atomic call that has been given up. More permits would cause more of those.
+    /// It was an attempt of an atomic call that was aborted, or has no definite answer. It earns no permit.
     Aborted,
     /// It has failed otherwise, or has needed no commit.
     Other,

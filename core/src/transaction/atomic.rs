@@ -18,7 +18,7 @@
 //! 1. Grains are visited in one [`order`], so atomic calls cannot deadlock each other. The caller first activates them
 //!    together, so that none is held while another loads.
 //! 2. A part [begins](super::Machine::may_begin_part) when its grain's earlier commits and flushes are stored. No other
-//!    turn begins until it ends. A later part passes the first parts of calls whose deadlines are not earlier.
+//!    turn begins until it ends. A later part may pass the atomic calls that are queued ahead of it.
 //! 3. Once the write of a change has left, reads wait for its outcome.
 //! 4. If any part is a change, every part replaces its version, even a read (a *condition*). A part without a
 //!    record requires that there is none, and adds a [receipt](super::recovery) that it can fence.

@@ -54,9 +54,11 @@ pub enum Input<E> {
     Changed,
     /// The timer of [`Effect::SetTimer`] has fired.
     Timer,
-    /// The unsaved changes are to be flushed without further delay, because a deactivation waits for them.
+    /// The unsaved changes are to be flushed without further delay.
     Expedite,
-    /// All changes are to be flushed at once from now on, because the activation may be stopped at any time.
+    /// Like `Expedite`, because the memory budget waits to deactivate the grain.
+    Reclaim,
+    /// Like `Expedite`, also for all later changes, because the activation may be stopped at any time.
     Drain,
     /// The result for [`Machine::begin_flush`](super::Machine::begin_flush). `None` if that state is already stored.
     Encoded(Result<Option<Box<Flush>>, E>),
@@ -111,8 +113,8 @@ pub(crate) struct WriteBehind<E> {
     phase: Phase,
     /// A timer is never cancelled, so it may be left from an earlier change.
     has_timer: bool,
-    /// See [`Input::Expedite`]. It lasts until the changes are encoded.
-    is_expedited: bool,
+    /// See [`Input::Reclaim`]. It lasts until the changes are encoded.
+    is_reclaiming: bool,
     /// See [`Input::Drain`].
     is_draining: bool,
     /// Why the latest state cannot be encoded.
@@ -148,7 +150,7 @@ impl<E> WriteBehind<E> {
             delay_millis: wall_time::millis(delay),
             phase: Phase::Clean,
             has_timer: false,
-            is_expedited: false,
+            is_reclaiming: false,
             is_draining: false,
             invalid: None,
         }
@@ -175,8 +177,8 @@ impl<E> WriteBehind<E> {
         matches!(self.phase, Phase::Requested { .. }) && !self.is_draining
     }
 
-    pub(crate) const fn is_expedited(&self) -> bool {
-        self.is_expedited
+    pub(crate) const fn is_reclaiming(&self) -> bool {
+        self.is_reclaiming
     }
 
     pub(crate) const fn invalid(&self) -> Option<&E> {
@@ -194,15 +196,15 @@ impl<E> WriteBehind<E> {
 
     pub(crate) const fn timer_expired(&mut self) {
         self.has_timer = false;
-        self.end_delay();
+        self.expedite();
+    }
+
+    pub(crate) const fn reclaim(&mut self) {
+        self.is_reclaiming = self.has_changes();
+        self.expedite();
     }
 
     pub(crate) const fn expedite(&mut self) {
-        self.is_expedited = self.has_changes();
-        self.end_delay();
-    }
-
-    const fn end_delay(&mut self) {
         if let Phase::Delayed { since } = self.phase {
             self.phase = Phase::Due { since };
         }
@@ -210,7 +212,7 @@ impl<E> WriteBehind<E> {
 
     pub(crate) const fn drain(&mut self) {
         self.is_draining = true;
-        self.end_delay();
+        self.expedite();
     }
 
     /// Returns the effect for which the changes wait, unless it is in progress.
@@ -239,7 +241,7 @@ impl<E> WriteBehind<E> {
     pub(crate) const fn begin_encoding(&mut self) -> bool {
         let Some(since) = self.since() else { return false };
         self.phase = Phase::Encoding { since, next: None };
-        self.is_expedited = false;
+        self.is_reclaiming = false;
         true
     }
 
@@ -263,7 +265,7 @@ impl<E> WriteBehind<E> {
     /// Drops the changes. Returns the error if their state was invalid.
     pub(crate) const fn clear(&mut self) -> Option<E> {
         self.phase = Phase::Clean;
-        self.is_expedited = false;
+        self.is_reclaiming = false;
         self.invalid.take()
     }
 

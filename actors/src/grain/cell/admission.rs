@@ -175,7 +175,7 @@ impl Cell {
         }
         let permit = match waited {
             Ok(permit) => permit,
-            Err(Urgency::AtomicPart) if has_time(message) && self.try_let_part_pass(message, |_| true) => return false,
+            Err(Urgency::AtomicPart) if self.try_let_part_pass(message, |_| true) => return false,
             Err(Urgency::AtomicPart) if admission.is_overloaded(work) => None,
             Err(_) => Some(admission.force_acquire(work)),
         };
@@ -195,26 +195,26 @@ impl Cell {
     }
 
     /// Queues an atomic call again, behind the first later part of another one that `may_pass`. A part passes only
-    /// atomic calls, which have no order.
+    /// atomic calls, which have no order. So that this one does not starve, it must have half of its time left.
     pub(super) fn try_let_part_pass(&self, message: &Envelope, may_pass: impl Fn(&Envelope) -> bool) -> bool {
-        let find = |batch: &VecDeque<Envelope>, mailbox: &VecDeque<Envelope>| {
-            let mut calls = batch.iter().chain(mailbox).take(MAX_EXAMINED).take_while(|it| it.is(Reserved::Atomic));
-            calls.position(|it| may_pass(it) && it.is_later_part())
-        };
-        let is_next =
-            || lock(&self.work).as_ref().is_some_and(|work| find(&work.queue, &self.lock().mailbox).is_some());
-        if !message.is(Reserved::Atomic) || !is_next() {
+        let mut slot = lock(&self.work);
+        let Some(work) = slot.as_deref_mut().filter(|_| message.is(Reserved::Atomic)) else { return false };
+        let mut inner = self.lock();
+        let queued = work.queue.iter().chain(&inner.mailbox).take(MAX_EXAMINED);
+        let mut calls = queued.take_while(|it| it.is(Reserved::Atomic));
+        let Some(position) = calls.position(|it| may_pass(it) && it.is_later_part()) else { return false };
+        let has_time = message.origin.deadline.is_some_and(|it| it.begin.elapsed() < (it.end - it.begin) / 2);
+        if !has_time || !self.may_begin_turn() {
             return false;
         }
 
-        self.requeue_first(message);
-        let mut slot = lock(&self.work);
-        let mailbox = &mut self.lock().mailbox;
-        let Some(work) = slot.as_mut() else { return true };
-        let part = find(&work.queue, mailbox).and_then(|position| match position.checked_sub(work.queue.len()) {
+        let part = match position.checked_sub(work.queue.len()) {
             None => work.queue.remove(position),
-            Some(position) => mailbox.remove(position),
-        });
+            Some(position) => inner.mailbox.remove(position),
+        };
+        let passed = message.copy_for(work.take_caller().reply);
+        self.expire_at(&mut inner, passed.local_deadline());
+        work.queue.push_front(passed);
         if let Some(part) = part {
             work.queue.push_front(part);
         }
@@ -274,9 +274,4 @@ impl Cell {
 #[inline]
 fn sheds_for_queries(driver: &Driver, work: Work<'_>) -> bool {
     !driver.pipeline.serves_from_memory() && driver.backend.admission().sheds(|| work.queries())
-}
-
-/// Whether a call has half of its time left, so that it does not starve if it lets another one pass.
-fn has_time(call: &Envelope) -> bool {
-    call.origin.deadline.is_some_and(|it| it.begin.elapsed() < (it.end - it.begin) / 2)
 }

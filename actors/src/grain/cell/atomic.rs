@@ -3,11 +3,11 @@
 mod caller;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use gristmill_core::transaction::AtomicKeys;
 use gristmill_core::transaction::atomic::{Mode, Stage};
 use smol_str::{SmolStr, format_smolstr};
-use tokio::time::Instant;
 
 use super::Cell;
 use super::transactions::InternalStep;
@@ -16,6 +16,9 @@ use crate::call::{Envelope, ErrorCode, GrainError, Reply, ReplyTo};
 use crate::persistence::{Driver, KeyCheck, PartCaller as _};
 use crate::runtime::sync::lock;
 use crate::telemetry::activity::Source;
+
+/// A call with a long timeout lets later parts pass for no longer than one with the default timeout does.
+const MAX_PASSING_TIME: Duration = Duration::from_millis(2_500);
 
 impl Cell {
     /// Begins the turn of a part, once the grain's earlier changes are stored.
@@ -43,8 +46,7 @@ impl Cell {
 
         // The permit of the first part covers the later ones, which must not wait while it holds its grain.
         if call.position() == 0 {
-            // Otherwise an older call would hold its grains while each call ahead of it waits for further ones.
-            if self.try_let_part_pass(message, |part| deadline_of(part) <= deadline_of(message)) {
+            if self.try_let_part_pass(message, |part| goes_before(part, message)) {
                 return Ok(InternalStep::Done);
             }
             let work = driver.work_of_wrapped(&call.method, message);
@@ -167,8 +169,10 @@ impl Cell {
     }
 }
 
-fn deadline_of(call: &Envelope) -> Option<Instant> {
-    call.origin.deadline.map(|deadline| deadline.end)
+/// A later part holds other grains while it waits, so it goes before a first part with a later deadline.
+fn goes_before(later: &Envelope, first: &Envelope) -> bool {
+    let deadlines = later.origin.deadline.zip(first.origin.deadline);
+    deadlines.is_some_and(|(later, first)| later.end < first.end && first.begin.elapsed() < MAX_PASSING_TIME)
 }
 
 fn decode(message: &Envelope) -> Result<AtomicCall, GrainError> {

@@ -38,7 +38,7 @@ impl Cell {
         }
         if let Some(flusher) = driver.flusher().filter(|flusher| flusher.has_unsaved_state() && !only_ticks) {
             drop(inner);
-            flusher.expedite();
+            flusher.reclaim();
             return Reclaim::Storing;
         }
         if !driver.pipeline.is_settled() && !only_ticks {

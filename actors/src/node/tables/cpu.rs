@@ -53,8 +53,8 @@ impl CpuLoad {
         lock(&self.state).monitor.interval()
     }
 
-    pub(crate) fn delay(&self) -> Duration {
-        lock(&self.state).monitor.delay()
+    pub(crate) fn lasting_delay(&self) -> Option<Duration> {
+        lock(&self.state).monitor.lasting_delay()
     }
 
     pub(crate) fn tick(&self, sample: Sample) -> Option<Probe> {

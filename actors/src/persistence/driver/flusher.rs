@@ -103,9 +103,9 @@ impl Flusher<'_> {
         self.pipeline.lock().machine.has_invalid_state()
     }
 
-    /// Skips the rest of the delay of the unsaved changes, because a deactivation waits for them.
-    pub(crate) fn expedite(self) {
-        self.submit(write_behind::Input::Expedite);
+    /// Skips the rest of the delay of the unsaved changes, because the memory budget waits for them.
+    pub(crate) fn reclaim(self) {
+        self.submit(write_behind::Input::Reclaim);
     }
 
     /// Skips the delay of all later changes too.
@@ -133,7 +133,7 @@ impl Flusher<'_> {
 
     /// Stores the unsaved state, however many attempts that takes. An invalid one stays while a turn may repair it.
     pub(crate) async fn flush(self) {
-        self.expedite();
+        self.submit(write_behind::Input::Expedite);
         self.wait_until(|machine| {
             machine.unsaved_since().is_none() || machine.has_invalid_state() && machine.is_open()
         })
@@ -207,7 +207,7 @@ impl Flusher<'_> {
                 biased;
                 permit = admission.acquire(work, 0) => permit,
                 // As background work, it could not keep up with the activations that fill the memory.
-                () = self.wait_until(Machine::is_flush_expedited) => {
+                () = self.wait_until(Machine::is_reclaiming) => {
                     admission.acquire(Work::deactivation(kind), 0).await
                 }
             }

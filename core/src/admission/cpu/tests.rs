@@ -195,3 +195,21 @@ fn delay_of_a_backlog_that_expires_is_not_tolerated() {
     runtime.dropped_calls = 0;
     assert!(runtime.run(3 * SECOND, 200).max_latency < 100);
 }
+
+#[test]
+fn delay_of_a_burst_or_of_a_blocked_runtime_does_not_last() {
+    let has_lasted = |runtime: &mut Runtime, load| {
+        (0..40).any(|_| {
+            runtime.run(SECOND / 10, load);
+            runtime.monitor.lasting_delay().is_some()
+        })
+    };
+    let mut runtime = Runtime::new();
+    runtime.spawn(700, Task::Call { arrival: 0 });
+    assert!(!has_lasted(&mut runtime, 10));
+    runtime.is_blocked = true;
+    assert!(!has_lasted(&mut runtime, 10));
+    runtime.is_blocked = false;
+    assert!(!has_lasted(&mut runtime, 10));
+    assert!(has_lasted(&mut runtime, 130));
+}

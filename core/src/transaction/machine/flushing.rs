@@ -47,10 +47,10 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
         self.is_open() && self.write_behind.as_ref().is_some_and(|it| it.may_delay_flush())
     }
 
-    /// Whether a deactivation waits for the next flush.
+    /// Whether the memory budget waits for the next flush.
     #[must_use]
-    pub fn is_flush_expedited(&self) -> bool {
-        self.write_behind.as_ref().is_some_and(|it| it.is_expedited())
+    pub fn is_reclaiming(&self) -> bool {
+        self.write_behind.as_ref().is_some_and(|it| it.is_reclaiming())
     }
 
     /// Returns the state to encode, if a flush can begin. [`Input::Encoded`] must follow before the next call. The
@@ -136,6 +136,7 @@ impl<C, S: Clone, E: Clone> Machine<C, S, E> {
             }
             Input::Timer => write_behind.timer_expired(),
             Input::Expedite => write_behind.expedite(),
+            Input::Reclaim => write_behind.reclaim(),
             Input::Drain => write_behind.drain(),
             Input::Encoded(result) => self.encoded(result, out),
             Input::Parked => self.parked(out),

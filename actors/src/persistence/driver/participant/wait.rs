@@ -85,8 +85,8 @@ impl Wait<'_> {
         (self.is_caller_gone)() || self.pipeline.serves_from_memory() && self.backend.storage.monitor().is_down()
     }
 
-    /// Checks whenever the task is woken, as it is by a cancellation. A dropped call and an outage are noticed only at
-    /// the end, because thousands of grains that poll for them would take the CPU from those that they wait for.
+    /// Checks whenever the task is woken, as it is by a cancellation. A dropped call and an outage are noticed only
+    /// after the step. Thousands of grains that polled for them would take the CPU from the grains that they wait for.
     async fn sleep_unless_pointless(&self, step: Duration) {
         let mut timer = pin!(sleep(step));
         poll_fn(|cx| if self.is_pointless() { Poll::Ready(()) } else { timer.as_mut().poll(cx) }).await;
