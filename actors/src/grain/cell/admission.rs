@@ -1,7 +1,6 @@
 //! Makes calls and activations wait for [admission](gristmill_core::admission). The whole mailbox waits with a call, so
 //! that each sender's messages keep their order.
 
-use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
