@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use crate::node::{TIMEOUT, config};
-use crate::report::row;
+use crate::report::{check, row};
 
 pub(crate) const IS_SUPPORTED: bool = true;
 
@@ -60,8 +60,8 @@ pub(crate) async fn run_early(context: ClusterContext) {
     }
 }
 
-/// Waits for further runs of each series, and cancels it. Prints the results, and returns the number of errors.
-pub(crate) async fn audit(case: String, seed: String, builds: usize) -> u64 {
+/// Waits for further runs of each series, cancels it, and checks its runs.
+pub(crate) async fn audit(case: String, seed: String, builds: usize) {
     let (node, context) = ClusterActor::start_client(config(&[&seed]).build().unwrap()).await.unwrap();
     let bells: Vec<_> = (0..BELLS).map(|name| BellClient::new(&context, name)).collect();
     let mut targets = Vec::new();
@@ -88,10 +88,9 @@ pub(crate) async fn audit(case: String, seed: String, builds: usize) -> u64 {
     node.shutdown(Shutdown::immediate()).await.unwrap();
 
     row(&case, "runs of cron series", runs, "");
-    row(&case, "builds that ran a cron series", hosting_builds.len(), builds);
-    row(&case, "runs of cron series with a wrong time", wrong_runs, 0);
-    row(&case, "cron series that stalled", stalled, 0);
-    wrong_runs + stalled + u64::from(hosting_builds.len() != builds)
+    check(&case, "builds that ran a cron series", hosting_builds.len(), builds);
+    check(&case, "runs of cron series with a wrong time", wrong_runs, 0);
+    check(&case, "cron series that stalled", stalled, 0);
 }
 
 #[derive(Default, Clone, Serialize, Deserialize)]

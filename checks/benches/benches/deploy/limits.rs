@@ -21,7 +21,7 @@ use tokio::time::sleep;
 
 use crate::files::append;
 use crate::node::{TIMEOUT, config, now};
-use crate::report::{Report, row};
+use crate::report::{Report, check, row};
 use crate::structs::Seen;
 
 pub(crate) const IS_SUPPORTED: bool = true;
@@ -57,8 +57,8 @@ pub(crate) fn spawn(context: &ClusterContext, client: u64, stopped: &Arc<AtomicB
     names.map(|name| tokio::spawn(run_rounds(context.clone(), name, Arc::clone(stopped)))).collect()
 }
 
-/// Prints the results of the rounds, and returns the number of errors. Requires that all jobs have had time to end.
-pub(crate) async fn audit(case: &str, directory: &Path, seed: &str, builds: usize) -> u64 {
+/// Checks the results of the rounds. Requires that all jobs have had time to end.
+pub(crate) async fn audit(case: &str, directory: &Path, seed: &str, builds: usize) {
     let (node, context) = ClusterActor::start_client(config(&[seed]).build().unwrap()).await.unwrap();
     let mut sent = 0;
     let mut wrong_letters = 0;
@@ -83,21 +83,13 @@ pub(crate) async fn audit(case: &str, directory: &Path, seed: &str, builds: usiz
     node.shutdown(Shutdown::immediate()).await.unwrap();
 
     row(case, "queued jobs, and as many awaited and abandoned children", sent, "");
-    let checks = [
-        ("builds that opened a job which another had queued", opening_builds.len() as u64, builds as u64),
-        ("lost, duplicated or reordered jobs of a queue with strict order", wrong_letters, 0),
-        ("lost or duplicated children", wrong_parcels, 0),
-        ("lost or duplicated results of children", wrong_results, 0),
-        ("jobs that ran during a pause", ignored_pauses, 0),
-        ("steps beyond the concurrency of their queue", overlaps, 0),
-        ("jobs left in a queue", left, 0),
-    ];
-    let mut errors = 0;
-    for (what, found, target) in checks {
-        row(case, what, found, target);
-        errors += found.abs_diff(target);
-    }
-    errors
+    check(case, "builds that opened a job which another had queued", opening_builds.len(), builds);
+    check(case, "lost, duplicated or reordered jobs of a queue with strict order", wrong_letters, 0);
+    check(case, "lost or duplicated children", wrong_parcels, 0);
+    check(case, "lost or duplicated results of children", wrong_results, 0);
+    check(case, "jobs that ran during a pause", ignored_pauses, 0);
+    check(case, "steps beyond the concurrency of their queue", overlaps, 0);
+    check(case, "jobs left in a queue", left, 0);
 }
 
 async fn run_rounds(context: ClusterContext, name: u64, stopped: Arc<AtomicBool>) -> Report {

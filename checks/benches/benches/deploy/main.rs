@@ -56,7 +56,7 @@ use crate::client::GRAINS;
 use crate::files::{CRON, DATABASE, KEYED, LIMITS, LIVE, NO_DATABASE, STRUCTS};
 use crate::member::longest_drain;
 use crate::node::now;
-use crate::report::{Answer, Report, Unanswered, row};
+use crate::report::{Answer, Report, Unanswered, assert_checks, check, check_none, row};
 use crate::version::{PROTOCOL, audit, database};
 
 const MEMBERS: usize = 5;
@@ -120,9 +120,8 @@ impl Members {
         nearest.filter(|(distance, _)| *distance < 2_000_000).map(|(_, member)| (call.protocol, *member))
     }
 
-    /// Replaces all members with one of this build, which processes the pending durable calls. Returns the number of
-    /// errors.
-    fn audit(&mut self, case: &str, url: &str) -> u64 {
+    /// Replaces all members with one of this build, which processes the pending durable calls, and checks them.
+    fn audit(&mut self, case: &str, url: &str) {
         let last = OtherProcess::start(&self.argument(&["last member"]));
         std::thread::scope(|scope| {
             for member in self.processes.drain(..) {
@@ -135,15 +134,14 @@ impl Members {
         let builds = self.programs.len();
         run(async move {
             // This waits until no call is stored, and so until all jobs have ended.
-            let mut errors = audit(&case, &directory, &url, &last.said).await;
+            audit(&case, &directory, &url, &last.said).await;
             if directory.join(STRUCTS).exists() {
-                errors += structs::audit(&case, &directory, &last.said, builds).await;
+                structs::audit(&case, &directory, &last.said, builds).await;
             }
             if directory.join(LIMITS).exists() {
-                errors += limits::audit(&case, &directory, &last.said, builds).await;
+                limits::audit(&case, &directory, &last.said, builds).await;
             }
-            errors
-        })
+        });
     }
 
     fn seed(&self) -> String {
@@ -201,19 +199,20 @@ fn calls_during<T>(
         report.add(Report::decode(&*written).unwrap());
     }
     let missed = alarm::missed(&directory);
-    let mut audit_errors = 0;
     if directory.join(STRUCTS).exists() {
-        audit_errors += audit_atomic(case, &report, &programs);
+        audit_atomic(case, &report, &programs);
     }
     if directory.join(CRON).exists() {
-        audit_errors += run(cron::audit(case.to_owned(), members.seed(), programs.len()));
+        run(cron::audit(case.to_owned(), members.seed(), programs.len()));
     }
     if directory.join(LIVE).exists() {
-        audit_errors += audit_live(case, &directory, &report, programs.len());
+        audit_live(case, &directory, &report, programs.len());
     }
-    audit_errors += url.map_or(0, |url| members.audit(case, url));
+    if let Some(url) = url {
+        members.audit(case, url);
+    }
     if directory.join(LIVE).exists() {
-        audit_errors += live::audit_rooms(case, &directory);
+        live::audit_rooms(case, &directory);
     }
     let excused = [(OLD, OLD), (OLD, PROTOCOL), (PROTOCOL, OLD)];
     let is_excused = |call: &Unanswered| members.between(call).is_some_and(|pair| excused.contains(&pair));
@@ -229,23 +228,21 @@ fn calls_during<T>(
     let overlaps = member::overlaps(&directory.join("grains"));
     std::fs::remove_dir_all(directory).unwrap();
     row(case, "calls", report.answered, "");
-    row(case, "activations that overlapped", overlaps, "0");
-    row(case, "failed calls", report.failed.len(), "0");
-    row(case, "lost increments", report.miscounted, "0");
+    check(case, "activations that overlapped", overlaps, 0);
+    check_none(case, "failed calls", &report.failed);
+    check(case, "lost increments", report.miscounted, 0);
     row(case, "messages published", report.published, "");
     row(case, "messages received", report.heard, report.published * programs.len() as u64);
-    row(case, "messages received twice or out of order", report.disordered, "0");
+    check(case, "messages received twice or out of order", report.disordered, 0);
     // An old member deactivates a topic without sending the pending receipts. A client does not know which member
     // hosted the topic, and has one publication in flight when a member joins or leaves.
     let may_be_unsure = 2 * old * programs.len();
     row(case, "publications without a receipt when their topic moved", report.unsure, may_be_unsure);
     row(case, "calls repeated with their idempotency key", report.repeated, "");
     row(case, "reminders", report.reminders, "");
-    row(case, "missed reminders", missed, "0");
-    report.failed.iter().take(10).for_each(|failed| println!("failed: {failed}"));
+    check(case, "missed reminders", missed, 0);
     report.unanswered.iter().take(10).for_each(|call| println!("with protocol 4: {}", call.what));
-    assert_eq!((missed, audit_errors), (0, 0), "{case}");
-    assert_eq!((overlaps, report.miscounted, report.disordered, report.failed.len()), (0, 0, 0, 0), "{case}");
+    assert_checks(case);
     assert!(!is_keyed || report.repeated > 0, "{case}: no call was repeated with its idempotency key");
     // Each member that shuts down can leave one call per caller unanswered.
     assert!(report.unanswered.len() <= CALLERS.max(report.answered as usize / 1_000), "{case}: too many got no answer");
@@ -253,34 +250,29 @@ fn calls_during<T>(
     (report, changed)
 }
 
-/// Prints the results of the load of [`atomic`], and returns the number of errors.
-fn audit_atomic(case: &str, report: &Report, programs: &[String]) -> u64 {
-    let is_supported = programs.iter().all(|program| supports(program, "atomic"));
-    let target = if is_supported { "0" } else { "" };
+/// Checks the load of [`atomic`].
+fn audit_atomic(case: &str, report: &Report, programs: &[String]) {
     row(case, "atomic calls that committed", report.atomic_commits, "");
-    row(case, "atomic calls that an old member rejected", report.atomic_rejections, target);
-    row(case, "atomic calls that failed", report.atomic_failures.len(), target);
-    row(case, "pairs with a lost, repeated or partial atomic call", report.wrong_pairs, 0);
-    for failure in report.atomic_failures.iter().take(10) {
-        println!("{failure}");
-    }
-    if is_supported {
-        report.wrong_pairs + report.atomic_rejections + report.atomic_failures.len() as u64
+    check(case, "pairs with a lost, repeated or partial atomic call", report.wrong_pairs, 0);
+    if programs.iter().all(|program| supports(program, "atomic")) {
+        check(case, "atomic calls that an old member rejected", report.atomic_rejections, 0);
+        check_none(case, "atomic calls that failed", &report.atomic_failures);
     } else {
-        report.wrong_pairs + u64::from(report.atomic_rejections == 0)
+        check(case, "an old member has rejected an atomic call", report.atomic_rejections > 0, true);
+        row(case, "atomic calls that failed", report.atomic_failures.len(), "");
+        for failure in report.atomic_failures.iter().take(10) {
+            println!("{failure}");
+        }
     }
 }
 
-/// Prints the results of the load of [`live`], and returns the number of errors.
-fn audit_live(case: &str, directory: &Path, report: &Report, builds: usize) -> u64 {
+/// Checks the load of [`live`].
+fn audit_live(case: &str, directory: &Path, report: &Report, builds: usize) {
     row(case, "write-behind changes, each with a live message", report.written_behind, "");
     row(case, "runs of series", report.series_runs, "");
-    row(case, "lost, duplicated or reordered changes, live messages and runs", report.violations.len(), "0");
-    for violation in report.violations.iter().take(10) {
-        println!("{violation}");
-    }
+    check_none(case, "lost, duplicated or reordered changes, live messages and runs", &report.violations);
     assert!(report.written_behind > 0, "{case}: no change was written behind");
-    report.violations.len() as u64 + live::audit_singletons(case, directory, builds)
+    live::audit_singletons(case, directory, builds);
 }
 
 fn quantile(times: &mut [f64], part: f64) -> f64 {

@@ -1,6 +1,7 @@
 //! What the clients have observed, and the table of results.
 
 use std::fmt::Display;
+use std::sync::Mutex;
 
 use gristmill::RequestError;
 use prost::Message;
@@ -9,6 +10,9 @@ use crate::node::now;
 
 /// The maximum number of replies that a caller samples.
 const MAX_SAMPLES: usize = 8_192;
+
+/// The checks that have failed in this process.
+static FAILED_CHECKS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// An answered call.
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -140,4 +144,25 @@ impl Report {
 
 pub(crate) fn row(case: &str, what: &str, found: impl Display, target: impl Display) {
     println!("| {case} | {what} | {found} | {target} |");
+}
+
+/// Prints a row. If it misses its target, [`assert_checks`] fails.
+pub(crate) fn check<T: Display + PartialEq>(case: &str, what: &str, found: T, target: T) {
+    row(case, what, &found, &target);
+    if found != target {
+        FAILED_CHECKS.lock().unwrap().push(format!("{what}: {found} instead of {target}"));
+    }
+}
+
+/// Like [`check`], for failures that have a description.
+pub(crate) fn check_none(case: &str, what: &str, failures: &[impl Display]) {
+    row(case, what, failures.len(), 0);
+    let first = failures.iter().take(10).map(|failure| format!("{what}: {failure}"));
+    FAILED_CHECKS.lock().unwrap().extend(first);
+}
+
+/// Panics with all failed checks, because a CI service may show only the end of a log.
+pub(crate) fn assert_checks(case: &str) {
+    let failed = FAILED_CHECKS.lock().unwrap().join("\n");
+    assert!(failed.is_empty(), "{case}:\n{failed}");
 }

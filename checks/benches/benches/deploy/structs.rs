@@ -19,7 +19,7 @@ use tokio::time::sleep;
 
 use crate::files::append;
 use crate::node::{TIMEOUT, config};
-use crate::report::{Report, row};
+use crate::report::{Report, check, row};
 
 pub(crate) const IS_SUPPORTED: bool = true;
 
@@ -62,8 +62,8 @@ pub(crate) async fn order(context: ClusterContext, directory: PathBuf, stopped: 
     report
 }
 
-/// Prints the results of the orders, and returns the number of errors. Requires that all jobs have had time to end.
-pub(crate) async fn audit(case: &str, directory: &Path, seed: &str, builds: usize) -> u64 {
+/// Checks the results of the orders. Requires that all jobs have had time to end.
+pub(crate) async fn audit(case: &str, directory: &Path, seed: &str, builds: usize) {
     let (node, context) = ClusterActor::start_client(config(&[seed]).build().unwrap()).await.unwrap();
     let deadline = Instant::now() + TIMEOUT;
     let mut orders = 0;
@@ -92,20 +92,12 @@ pub(crate) async fn audit(case: &str, directory: &Path, seed: &str, builds: usiz
     let charges = std::fs::read_to_string(directory.join(CHARGES)).unwrap();
     let keys = charges.lines().collect::<BTreeSet<_>>().len() as u64;
     row(case, "runs of steps", charges.lines().count(), "");
-    let checks = [
-        ("jobs", orders, answered),
-        ("idempotency keys of steps", keys, answered),
-        ("builds that resumed a job of another", resuming_builds.len() as u64, builds as u64),
-        ("lost or duplicated updates of jobs", wrong_updates, 0),
-        ("lost or duplicated calls of jobs", wrong_calls, 0),
-        ("lost, duplicated or reordered messages of the durable topic", wrong_messages, 0),
-    ];
-    let mut errors = 0;
-    for (what, found, target) in checks {
-        row(case, what, found, target);
-        errors += found.abs_diff(target);
-    }
-    errors
+    check(case, "jobs", orders, answered);
+    check(case, "idempotency keys of steps", keys, answered);
+    check(case, "builds that resumed a job of another", resuming_builds.len(), builds);
+    check(case, "lost or duplicated updates of jobs", wrong_updates, 0);
+    check(case, "lost or duplicated calls of jobs", wrong_calls, 0);
+    check(case, "lost, duplicated or reordered messages of the durable topic", wrong_messages, 0);
 }
 
 /// The member on which a job runs.

@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::files::append;
 use crate::node::{TIMEOUT, config, end_of_input};
-use crate::report::{Report, row};
+use crate::report::{Report, check, check_none};
 
 /// The newest protocol that this build must offer.
 pub(crate) const PROTOCOL: u32 = 5;
@@ -111,9 +111,8 @@ async fn read_back(
     Ok(())
 }
 
-/// Prints the results of the payments, and returns the number of errors. Requires that all old members and payers have
-/// stopped.
-pub(crate) async fn audit(case: &str, directory: &Path, url: &str, seed: &str) -> u64 {
+/// Checks the results of the payments. Requires that all old members and payers have stopped.
+pub(crate) async fn audit(case: &str, directory: &Path, url: &str, seed: &str) {
     // Reads the backend directly, because a call would wake a grain that the sweeper has missed.
     let storage = PostgresStorage::connect(url).await.unwrap();
     let began = Instant::now();
@@ -151,15 +150,13 @@ pub(crate) async fn audit(case: &str, directory: &Path, url: &str, seed: &str) -
     node.shutdown(Shutdown::immediate()).await.unwrap();
     let payments = std::fs::read_to_string(directory.join(PAYMENTS)).unwrap();
     let (paid, failed): (Vec<_>, Vec<_>) = payments.lines().partition(|line| *line == PAID);
-    row(case, "payments", sent, paid.len());
-    row(case, "failed payments", failed.len(), "0");
-    row(case, "durable calls left in storage", waiting, "0");
-    row(case, "lost durable or scheduled calls", lost, "0");
-    row(case, "duplicated durable or scheduled calls", doubled, "0");
-    row(case, "missing or extra rows", wrong_rows, "0");
-    row(case, "missing or extra index entries", wrong_entries, "0");
-    failed.iter().take(10).for_each(|failed| println!("{failed}"));
-    sent.abs_diff(paid.len() as u64) + (failed.len() + waiting) as u64 + lost + doubled + wrong_rows + wrong_entries
+    check(case, "payments", sent, paid.len() as u64);
+    check_none(case, "failed payments", &failed);
+    check(case, "durable calls left in storage", waiting, 0);
+    check(case, "lost durable or scheduled calls", lost, 0);
+    check(case, "duplicated durable or scheduled calls", doubled, 0);
+    check(case, "missing or extra rows", wrong_rows, 0);
+    check(case, "missing or extra index entries", wrong_entries, 0);
 }
 
 #[gristmill::grain]

@@ -10,7 +10,7 @@ use gristmill_benches::{OtherProcess, say};
 
 use crate::files::{LIVE, NO_DATABASE, append};
 use crate::node::{config, end_of_input};
-use crate::report::row;
+use crate::report::{assert_checks, check_none};
 use crate::{MEMBERS, Members, fixed_address, live};
 
 /// The file with a line for each call that has failed.
@@ -43,11 +43,12 @@ pub(crate) fn check_upgrade(case: &str, programs: Vec<String>) {
     clients.into_iter().for_each(OtherProcess::end);
 
     let failed = std::fs::read_to_string(directory.join(FAILED)).unwrap();
-    row(case, "failed calls", failed.lines().count(), "0");
-    let errors = live::audit_singletons(case, &directory, builds) + live::audit_rooms(case, &directory);
+    check_none(case, "failed calls", &Vec::from_iter(failed.lines()));
+    live::audit_singletons(case, &directory, builds);
+    live::audit_rooms(case, &directory);
     drop(members);
     std::fs::remove_dir_all(directory).unwrap();
-    assert_eq!((errors, failed.as_str()), (0, ""), "{case}");
+    assert_checks(case);
 }
 
 pub(crate) async fn run_member(directory: &Path, listen: &str, seeds: &[&str]) {

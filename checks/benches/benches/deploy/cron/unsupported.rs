@@ -16,6 +16,6 @@ pub(crate) async fn run_early(_: ClusterContext) {
     unreachable!("this build has no cron rules")
 }
 
-pub(crate) async fn audit(_: String, _: String, _: usize) -> u64 {
+pub(crate) async fn audit(_: String, _: String, _: usize) {
     unreachable!("this build has no cron rules")
 }

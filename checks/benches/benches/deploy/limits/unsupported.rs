@@ -19,6 +19,6 @@ pub(crate) fn spawn(_: &ClusterContext, _: u64, _: &Arc<AtomicBool>) -> Vec<Join
     unreachable!("this build has no job queues")
 }
 
-pub(crate) async fn audit(_: &str, _: &Path, _: &str, _: usize) -> u64 {
+pub(crate) async fn audit(_: &str, _: &Path, _: &str, _: usize) {
     unreachable!("this build has no job queues")
 }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::files::append;
 use crate::node::{TIMEOUT, now};
-use crate::report::{Report, row};
+use crate::report::{Report, check, check_none, row};
 
 const IS_MOVABLE: bool = true;
 
@@ -58,13 +58,13 @@ pub(crate) fn record_dropped_states(directory: &Path, context: &ClusterContext) 
     }
 }
 
-/// Prints the results of the rooms, and returns the number of errors. Requires that all members have stopped.
-pub(crate) fn audit_rooms(case: &str, directory: &Path) -> u64 {
+/// Checks the histories of the rooms. Requires that all members have stopped.
+pub(crate) fn audit_rooms(case: &str, directory: &Path) {
     let histories = Histories(directory.to_owned());
     let mut kept = 0;
     let mut from_old = 0;
     let mut to_old = 0;
-    let mut wrong = 0;
+    let mut wrong = Vec::new();
     let mut receiving_builds = BTreeSet::new();
     for room in 0..ROOMS {
         let history = histories.read(room);
@@ -78,8 +78,7 @@ pub(crate) fn audit_rooms(case: &str, directory: &Path) -> u64 {
             }
             let expected = if is_kept { old.state } else { Room::default() };
             if old.hook != Hook::OnDeactivate || new.state != expected {
-                println!("room {room}: {new:?} follows {old:?}");
-                wrong += 1;
+                wrong.push(format!("in room {room}, {new:?} follows {old:?}"));
             }
         }
     }
@@ -88,11 +87,10 @@ pub(crate) fn audit_rooms(case: &str, directory: &Path) -> u64 {
     row(case, "moves of rooms with their state", kept, "");
     row(case, "builds that received the state of a room from another", receiving_builds.len(), "");
     row(case, "moves of rooms to a build in which they are not movable", to_old, "");
-    row(case, "states that members counted as dropped", dropped, format_args!("at least {to_old}"));
-    row(case, "rooms that started from a wrong state", wrong, "0");
+    check(case, "dropped states that no member counted", to_old.saturating_sub(dropped), 0);
+    check_none(case, "rooms that started from a wrong state", &wrong);
     let has_moved_both_ways = if from_old > 0 { to_old > 0 } else { receiving_builds.len() > 1 };
     assert!(kept > 0 && has_moved_both_ways, "{case}: too few rooms have moved");
-    wrong + to_old.saturating_sub(dropped)
 }
 
 /// The directory with the files.

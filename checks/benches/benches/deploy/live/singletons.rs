@@ -8,7 +8,7 @@ use gristmill::{Kind, Turn};
 
 use crate::files::append;
 use crate::node::TIMEOUT;
-use crate::report::row;
+use crate::report::{check, row};
 
 const NAMES: [&str; 4] = ["north", "east", "south", "west"];
 
@@ -31,8 +31,8 @@ pub(crate) fn await_singletons(directory: &Path) {
     }
 }
 
-/// Prints the results of the singletons, and returns the number of errors.
-pub(crate) fn audit_singletons(case: &str, directory: &Path, builds: usize) -> u64 {
+/// Checks the histories of the singletons.
+pub(crate) fn audit_singletons(case: &str, directory: &Path, builds: usize) {
     let histories = Histories(directory.to_owned());
     let mut activations = 0;
     let mut overlaps = 0;
@@ -45,9 +45,8 @@ pub(crate) fn audit_singletons(case: &str, directory: &Path, builds: usize) -> u
         hosting_builds.extend(history);
     }
     row(case, "activations of singletons", activations, "");
-    row(case, "activations of singletons that overlapped", overlaps, "0");
-    row(case, "builds that hosted a singleton", hosting_builds.len(), builds);
-    (overlaps + hosting_builds.len().abs_diff(builds)) as u64
+    check(case, "activations of singletons that overlapped", overlaps, 0);
+    check(case, "builds that hosted a singleton", hosting_builds.len(), builds);
 }
 
 /// The directory with the files.

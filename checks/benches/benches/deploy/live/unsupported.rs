@@ -31,7 +31,7 @@ pub(crate) fn await_singletons(_: &Path) {
     unreachable!("this build has no singletons")
 }
 
-pub(crate) fn audit_singletons(_: &str, _: &Path, _: usize) -> u64 {
+pub(crate) fn audit_singletons(_: &str, _: &Path, _: usize) {
     unreachable!("this build has no singletons")
 }
 
@@ -43,6 +43,6 @@ pub(crate) fn record_dropped_states(_: &Path, _: &ClusterContext) {
     unreachable!("this build has no rooms")
 }
 
-pub(crate) fn audit_rooms(_: &str, _: &Path) -> u64 {
+pub(crate) fn audit_rooms(_: &str, _: &Path) {
     unreachable!("this build has no rooms")
 }

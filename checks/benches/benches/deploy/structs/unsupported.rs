@@ -18,6 +18,6 @@ pub(crate) async fn order(_: ClusterContext, _: PathBuf, _: Arc<AtomicBool>) -> 
     unreachable!("this build has no struct grains")
 }
 
-pub(crate) async fn audit(_: &str, _: &Path, _: &str, _: usize) -> u64 {
+pub(crate) async fn audit(_: &str, _: &Path, _: &str, _: usize) {
     unreachable!("this build has no struct grains")
 }

@@ -28,7 +28,7 @@ pub(crate) async fn pay_with_keys(_: ClusterContext, _: PathBuf, _: usize, _: Ar
     unreachable!("this build has no idempotency keys")
 }
 
-pub(crate) async fn audit(_: &str, _: &Path, _: &str, _: &str) -> u64 {
+pub(crate) async fn audit(_: &str, _: &Path, _: &str, _: &str) {
     unreachable!("this build starts no database")
 }
 
