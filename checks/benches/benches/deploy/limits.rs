@@ -26,8 +26,8 @@ use crate::structs::Seen;
 
 pub(crate) const IS_SUPPORTED: bool = true;
 
-/// For each client. The first one has a single round, which lasts for the whole run.
-const COURIERS: u64 = 4;
+/// For each client. They differ in how long their pauses last.
+const COURIERS: u64 = 7;
 /// The jobs that a round adds to each queue.
 const BATCH: u64 = 2;
 
@@ -112,9 +112,17 @@ async fn run_round(
     // This also stores the grain, without which an operator cannot pause it.
     courier.pause().await?;
     set_paused(context, name, true).await?;
-    courier.send_batch().await?;
-    let pause_time = if name.is_multiple_of(COURIERS) { Duration::MAX } else { PAUSE_TIME };
-    sleep_unless_stopped(pause_time, stopped).await;
+    let queued_by = courier.send_batch().await?;
+    match name % COURIERS {
+        0 => sleep_unless_stopped(Duration::MAX, stopped).await,
+        // The others may all be running their jobs when they move to another build.
+        1..=3 => {
+            while courier.build().await? == queued_by && !stopped.load(Ordering::Relaxed) {
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+        _ => sleep_unless_stopped(PAUSE_TIME, stopped).await,
+    }
     courier.resume().await?;
     Ok(set_paused(context, name, false).await?)
 }
@@ -189,12 +197,17 @@ impl Courier {
         self.paused_from = None;
     }
 
-    fn send_batch(&mut self, turn: &Turn<Self>, process: &Process) {
+    fn send_batch(&mut self, turn: &Turn<Self>, process: &Process) -> PathBuf {
         for _ in 0..BATCH {
             self.sent += 1;
             turn.send(turn.me().deliver_letter(self.sent, process.build.clone()).queue(LETTERS));
             turn.send(CustomerClient::new(turn, *turn.name()).await_parcel(self.sent));
         }
+        self.build(process)
+    }
+
+    fn build(&self, process: &Process) -> PathBuf {
+        process.build.clone()
     }
 
     fn state(&self) -> Self {
