@@ -6,7 +6,7 @@ last_release=0.1.5
 
 # extract_release VERSION FOLDER: replaces the folder with the source code of that version.
 extract_release() {
-    local commit
+    local commit unique
     case $1 in
         0.1.0) commit=aad65ca986b0cff19f744f0c8edcb498b0741aa3 ;;
         0.1.1) commit=811b07c30cd86b251049ea35fc5d2fa495e8f3bd ;;
@@ -23,7 +23,7 @@ extract_release() {
     git archive "$commit" | tar -x -C "$2"
     # The release shares a target directory with the working tree, where cargo would mix up crates of the same name and
     # version. Build metadata makes its version unique, and does not affect version requirements.
-    sed -i "s/^\(version = \"[0-9.]*\)\"$/\1+${commit:0:7}\"/" "$2/Cargo.toml"
-    # With the same versions, both share their compiled dependencies. Cargo replaces those that the release rules out.
-    cp Cargo.lock "$2"
+    unique="s/^\(version = \"[0-9.]*\)\"$/\1+${commit:0:7}\"/"
+    sed -i "$unique" "$2/Cargo.toml"
+    sed -i "/^name = \"gristmill/{n;$unique}" "$2/Cargo.lock"
 }
