@@ -89,10 +89,14 @@ fn main() {
                 continue;
             }
             let rounds = Vec::from_iter((0..repetitions()).filter_map(|_| round(*size, fault, setup)));
+            let stops = repetitions() - rounds.len() as u64;
+            if stops > 0 {
+                // The times of the other rounds would hide that.
+                report(case, format_args!("{name}: the survivors stop"), "rounds", vec![stops as f64]);
+                continue;
+            }
             report_times(case, name, rounds.iter().map(|times| times.answer));
             report_times(case, &format!("{name}: eviction"), rounds.iter().filter_map(|times| times.eviction));
-            let stops = repetitions() - rounds.len() as u64;
-            report(case, format_args!("{name}: the survivors stop"), "rounds", vec![stops as f64]);
         }
     }
 }

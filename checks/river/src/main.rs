@@ -14,6 +14,9 @@ use riverqueue::sqlx::PgPool;
 use riverqueue::{BoxError, Client, InsertOpts, Job, JobArgs, QueueConfig, WorkContext, WorkOutcome, Workers};
 use serde::{Deserialize, Serialize};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const BATCH: usize = 1_000;
 const WORKERS_PER_TENANT: usize = 5;
 const SHARED_WORKERS: usize = 2_000;

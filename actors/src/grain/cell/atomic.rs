@@ -17,7 +17,7 @@ use crate::persistence::{Driver, KeyCheck, PartCaller as _};
 use crate::runtime::sync::lock;
 use crate::telemetry::activity::Source;
 
-/// A call with a long timeout lets later parts pass for no longer than one with the default timeout does.
+/// Bounds [`goes_before`] for a call with a long timeout. It is half of the default timeout.
 const MAX_PASSING_TIME: Duration = Duration::from_millis(2_500);
 
 impl Cell {

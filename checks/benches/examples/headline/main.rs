@@ -3,9 +3,9 @@
 //! `.ci/performance` builds the other systems, and then starts this program. It is an example so that `cargo bench`
 //! does not run everything twice.
 //!
-//! The arguments are names of [runs](runs::ALL). Their results are added to those of earlier runs, which are in
-//! `target/performance/results.tsv`. Without arguments, that file is replaced and everything runs. The pages change
-//! only if the file has all their figures, from one version on one machine. The run `curve` writes its chart itself.
+//! The arguments are names of [runs](runs::ALL); without any, everything runs. Each run replaces its file in the folder
+//! `RESULTS`, which the script names after the source code of the libraries. The pages change only if those files have
+//! all their figures, from one machine. The run `curve` writes its chart itself.
 //!
 //! If `RELEASED` is the workspace of a release, the program [compares](release) the working tree with that instead.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // reports by failing
@@ -19,7 +19,7 @@ mod results;
 mod runs;
 mod tables;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{env, fs};
 
@@ -42,7 +42,7 @@ fn main() -> ExitCode {
     let missing = Vec::from_iter(pages.iter().flat_map(|page| &page.missing));
     if let Some(first) = missing.first() {
         eprintln!("the pages are unchanged, because {} figures are missing, such as {first}", missing.len());
-        return if names.is_empty() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
+        return ExitCode::FAILURE;
     }
     for page in &pages {
         write(&page.path, &page.text);
@@ -51,19 +51,16 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// The file of the results begins with the setup, so that those of another version or machine are discarded.
+/// Each file begins with the setup, so that the results of another machine are ignored.
 fn measure(setup: &str, names: &[String]) -> Results {
     let runs = runs::select(runs::ALL, names);
     runs::build(&runs, workspace());
-    let file = workspace().join("target/performance/results.tsv");
-    let earlier = fs::read_to_string(&file).ok().filter(|lines| !names.is_empty() && lines.starts_with(setup));
-    let mut lines = earlier.unwrap_or_else(|| format!("{setup}\n"));
+    let folder = PathBuf::from(env::var_os("RESULTS").expect(".ci/performance sets RESULTS"));
     for run in runs {
-        lines += &run.execute(workspace());
-        // After each run, so that an interruption loses only one.
-        write(&file, &lines);
+        write(&folder.join(run.name), &format!("{setup}\n{}", run.execute(workspace())));
     }
-    Results::parse(&lines)
+    let files = runs::ALL.iter().filter_map(|run| fs::read_to_string(folder.join(run.name)).ok());
+    Results::parse(&String::from_iter(files.filter(|lines| lines.starts_with(setup))))
 }
 
 fn pages(setup: &str, results: &Results) -> [Page; 2] {

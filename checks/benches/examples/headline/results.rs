@@ -48,9 +48,9 @@ impl Results {
         Self(results)
     }
 
-    /// A ratio is missing if its loops were too short for one of its sides to complete an operation.
+    /// A figure is missing if it has no samples. So is a ratio of which one side has completed no operation.
     pub(crate) fn get(&self, key: &Key) -> Option<&Value> {
-        self.0.get(key).filter(|value| value.unit != "times" || value.median.is_normal())
+        self.0.get(key).filter(|value| value.median.is_finite() && (value.unit != "times" || value.median > 0.0))
     }
 }
 

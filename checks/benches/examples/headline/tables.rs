@@ -18,16 +18,24 @@ pub(crate) enum Cell {
 }
 
 pub(crate) fn of_readme() -> Vec<Table> {
-    let row = |label, callers, workload| {
+    let ratios = |label, callers, workload| {
         let ratio = |system| Cell::Median(with_plain_sql(label, &format!("{workload}: {system}")).ratio);
         vec![text(label), text(callers), ratio("one member"), ratio("three members")]
     };
     let rows = vec![
-        row("a change of an active grain", "100", "keyed increment from 100 callers"),
-        row("a transfer between two active grains", "100", "transfer from 100 callers"),
-        row("a first call, which loads its grain", "one", "first calls from one caller"),
+        ratios("a change of an active grain", "100", "keyed increment from 100 callers"),
+        ratios("a transfer between two active grains", "100", "transfer from 100 callers"),
+        ratios("a first call, which loads its grain", "one", "first calls from one caller"),
     ];
-    vec![Table { name: "summary", headings: &["call", "callers", "one member", "three members"], rows }]
+    let restart = row(&[], "rolling restart", &["resident memory for each grain", "duration", "failed calls"]);
+    vec![
+        Table { name: "summary", headings: &["call", "callers", "one member", "three members"], rows },
+        Table {
+            name: "restart",
+            headings: &["memory for each grain", "duration", "failed calls"],
+            rows: vec![restart],
+        },
+    ]
 }
 
 pub(crate) fn of_performance() -> Vec<Table> {
