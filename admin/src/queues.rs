@@ -6,7 +6,8 @@ use axum::{Extension, Json};
 use gristmill::ClusterIdentity;
 use gristmill::monitoring::Operation;
 use gristmill::report::internal::{
-    self, DiscardQueueCommand, Inspector, ListedQueue, Pause, PauseCommand, QueueQuery, QueueSelection, hex, wall_clock,
+    self, Binding, DiscardQueueCommand, Inspector, ListedQueue, Pause, PauseCommand, QueueQuery, QueueSelection, hex,
+    wall_clock,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -164,7 +165,10 @@ fn no_jobs(grain: &ClusterIdentity, queue: Option<&str>) -> String {
 fn no_pause(subject: &str, found: &ListedQueue) -> String {
     let owner = if found.is_bound_by_grain { "the grain" } else { "a queue" };
     let limit = limit_name(found.binding()).map(|limit| format!(" They wait for `{limit}` of {owner}."));
-    format!("{subject} have no pause of their own by an operator. Nothing to do.{}", limit.unwrap_or_default())
+    let limit = limit.unwrap_or_default();
+    let is_queue_paused = !found.is_bound_by_grain && found.binding() == Binding::PausedByOperator;
+    let advice = if is_queue_paused { " Name that queue to resume it." } else { "" };
+    format!("{subject} have no pause of their own by an operator. Nothing to do.{limit}{advice}")
 }
 
 fn describe(grain: &ClusterIdentity, queue: Option<&str>) -> String {

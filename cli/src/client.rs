@@ -93,7 +93,9 @@ impl AdminClient {
             return Err(CommandError::AccessDenied(format!("{} has read-only access", text(&session["user"]))));
         }
         if needs_data_access && session["has_data_access"] == false {
-            return Err(CommandError::AccessDenied(format!("{} has no data access", text(&session["user"]))));
+            let user = text(&session["user"]);
+            let why = format!("{user} has no data access, which the application grants with Admin::data_access");
+            return Err(CommandError::AccessDenied(why));
         }
         Ok(text(&session["token"]))
     }

@@ -67,7 +67,7 @@ async fn queues_are_shown_paused_and_resumed() {
     server.run(&["queues"]).assert_text(0, "mailer/smtp  (all)").assert_text(0, "paused_by_operator");
     let other = server.run(&["resume", "mailer/smtp", "--yes"]);
     assert!(
-        other.text.contains("wait for `paused_by_operator` of a queue") && !other.text.contains("Resumed"),
+        other.text.contains("`paused_by_operator` of a queue. Name that queue") && !other.text.contains("Resumed"),
         "{other:?}"
     );
 

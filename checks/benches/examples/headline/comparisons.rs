@@ -45,6 +45,7 @@ fn first_calls() -> Group {
         with_plain_sql("increment", "first calls from 100 callers: one member"),
         with_plain_sql("increment, three members", "first calls from 100 callers: three members"),
         with_plain_sql("increment, one caller", "first calls from one caller: one member"),
+        with_plain_sql("increment, one caller, three members", "first calls from one caller: three members"),
     ];
     Group { heading: "Keyed calls that activate their grain, relative to plain SQL", comparisons }
 }

@@ -25,17 +25,10 @@ pub(crate) fn of_readme() -> Vec<Table> {
     let rows = vec![
         ratios("a change of an active grain", "100", "keyed increment from 100 callers"),
         ratios("a transfer between two active grains", "100", "transfer from 100 callers"),
-        ratios("a first call, which loads its grain", "one", "first calls from one caller"),
+        ratios("a first call, which loads its grain", "100", "first calls from 100 callers"),
+        ratios("the same, one at a time", "one", "first calls from one caller"),
     ];
-    let restart = row(&[], "rolling restart", &["resident memory for each grain", "duration", "failed calls"]);
-    vec![
-        Table { name: "summary", headings: &["call", "callers", "one member", "three members"], rows },
-        Table {
-            name: "restart",
-            headings: &["memory for each grain", "duration", "failed calls"],
-            rows: vec![restart],
-        },
-    ]
+    vec![Table { name: "summary", headings: &["call", "callers", "one member", "three members"], rows }, restart()]
 }
 
 pub(crate) fn of_performance() -> Vec<Table> {
@@ -64,7 +57,7 @@ fn results() -> Table {
             rows.push(vec![text(comparison.label), Cell::Median(comparison.rate), ratio, range]);
         }
     }
-    Table { name: "results", headings: &["workload", "per second", "ratio", "range of the rounds"], rows }
+    Table { name: "results", headings: &["workload", "Gristmill per second", "ratio", "range of the rounds"], rows }
 }
 
 fn costs() -> Table {
@@ -173,7 +166,11 @@ fn failover() -> Table {
         "longest gap: rolling restart of two members",
     ];
     let rows = failures.map(|failure| row(&[failure], failure, &["with a witness", "under stress", "with seeds"]));
-    Table { name: "failover", headings: &["failure", "with a witness", "under stress", "without"], rows: rows.into() }
+    Table {
+        name: "failover",
+        headings: &["failure", "with a witness", "under stress", "without a witness"],
+        rows: rows.into(),
+    }
 }
 
 fn overload() -> Table {
