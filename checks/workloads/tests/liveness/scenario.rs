@@ -206,6 +206,13 @@ impl Scenario {
         self.speed.row_time() * self.healthy.iter().map(|traffic| traffic.form.rows() * traffic.burst()).sum::<u32>()
     }
 
+    /// The latency of the database. With batches, it also writes the healthy rows that have arrived within that time.
+    pub(crate) fn time_of_batch(&self) -> Duration {
+        let Speed { rows_per_second, latency, has_batches, .. } = self.speed;
+        let rows: f64 = self.healthy.iter().map(|traffic| f64::from(traffic.form.rows()) * traffic.per_second).sum();
+        if has_batches { latency.mul_f64(1.0 + rows / f64::from(rows_per_second)) } else { latency }
+    }
+
     /// The scenarios with one stream or fault less.
     pub(crate) fn smaller(&self) -> Vec<Self> {
         let without = |part: usize| {

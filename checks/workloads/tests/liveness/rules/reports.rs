@@ -22,8 +22,8 @@ const RECENT_ERRORS: Duration = Duration::from_secs(30);
 /// Each problem has a current or recent fault. Only a lack of capacity is an overload.
 pub(super) fn problem_has_a_cause(observed: &Observed<'_>) -> Result<(), String> {
     let faults = &observed.scenario.faults;
-    // In a batch, a commit may first wait for the one before.
-    let is_slow = 2 * observed.scenario.speed.latency + observed.scenario.time_of_bursts() > SLOW;
+    // A commit may first wait for the batch before its own.
+    let is_slow = 2 * observed.scenario.time_of_batch() + observed.scenario.time_of_bursts() > SLOW;
     let has_failing_steps = observed.scenario.queues.healthy_jobs == HealthyJob::Retried;
     for Report { at, problems } in &observed.records.reports {
         let has_cause = |problem: &&Value| {
