@@ -70,6 +70,9 @@ pub(crate) struct AtomicCall {
     /// The interceptors check the part in another message. An activation without their check runs no hook.
     #[prost(bool, tag = "20")]
     pub(crate) skips_interceptors: bool,
+    /// The time that the attempt has spent at the earlier grains.
+    #[prost(uint32, tag = "21")]
+    pub(crate) age_micros: u32,
 }
 
 #[derive(Clone, PartialEq, Message)]

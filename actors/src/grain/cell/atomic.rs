@@ -3,7 +3,6 @@
 mod caller;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use gristmill_core::transaction::AtomicKeys;
 use gristmill_core::transaction::atomic::{Mode, Stage};
@@ -16,9 +15,6 @@ use crate::call::{Envelope, ErrorCode, GrainError, Reply, ReplyTo};
 use crate::persistence::{Driver, KeyCheck, PartCaller as _};
 use crate::runtime::sync::lock;
 use crate::telemetry::activity::Source;
-
-/// Bounds [`goes_before`] for a call with a long timeout. It is half of the default timeout.
-const MAX_PASSING_TIME: Duration = Duration::from_millis(2_500);
 
 impl Cell {
     /// Begins the turn of a part, once the grain's earlier changes are stored.
@@ -46,7 +42,8 @@ impl Cell {
 
         // The permit of the first part covers the later ones, which must not wait while it holds its grain.
         if call.position() == 0 {
-            if self.try_let_part_pass(message, |part| goes_before(part, message)) {
+            // A later part holds other grains while it waits. A newer one would reorder calls, and starve this one.
+            if self.try_let_part_pass(message, |part| part.is_part_of_older_call(message)) {
                 return Ok(InternalStep::Done);
             }
             let work = driver.work_of_wrapped(&call.method, message);
@@ -167,12 +164,6 @@ impl Cell {
             work.registration = None;
         }
     }
-}
-
-/// A later part holds other grains while it waits, so it goes before a first part with a later deadline.
-fn goes_before(later: &Envelope, first: &Envelope) -> bool {
-    let deadlines = later.origin.deadline.zip(first.origin.deadline);
-    deadlines.is_some_and(|(later, first)| later.end < first.end && first.begin.elapsed() < MAX_PASSING_TIME)
 }
 
 fn decode(message: &Envelope) -> Result<AtomicCall, GrainError> {

@@ -120,6 +120,8 @@ impl<'a> Next<'a> {
             }
         }
 
+        let spent = self.message.origin.deadline.map(|deadline| deadline.begin.elapsed()).unwrap_or_default();
+        call.age_micros = call.age_micros.saturating_add(spent.as_micros().try_into().unwrap_or(u32::MAX));
         let mut sent = async move { hop.send(&call, deadline).await }.boxed();
         if let Some(answer) = wait.while_in_progress(&mut sent).await {
             return definite(answer, next);
