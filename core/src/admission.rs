@@ -26,8 +26,8 @@
 //!    It then serves new calls first, keeps few of them, and sheds the others at once.
 //!
 //! A method that awaits anything [suspends](Admission::suspend) its permit. An atomic call keeps its permit while it
-//! waits for its next grain. Probes guarantee progress even then. An attempt that is [aborted](WorkOutcome::Aborted)
-//! does not count as throughput, so the window shrinks if atomic calls mostly wait for each other.
+//! waits for its next grain. Probes guarantee progress even then. The window shrinks if such calls are
+//! [thrashing](WorkOutcome::Thrashing).
 //!
 //! Permits do not limit the work that waits for a thread. [`cpu`] has the rules for that.
 //!
@@ -169,14 +169,6 @@ impl<T> Admission<T> {
         let limited: Vec<_> = self.queues.iter().filter(|(_, queue)| queue.is_limited).map(|(id, _)| *id).collect();
         for id in limited {
             self.update(now, id, |queue, window| queue.permits.release_stuck_rows(window));
-        }
-    }
-
-    /// Takes the [scheduling delay](cpu::CpuMonitor::lasting_delay) of the member, which is part of each latency.
-    pub fn record_scheduling_delay(&mut self, now: Timestamp, delay: Duration) {
-        self.advance(now);
-        if self.window.baseline.is_explained_by(micros(Timestamp::new(delay))) {
-            self.window.baseline.note_excess();
         }
     }
 

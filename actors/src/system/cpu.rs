@@ -20,9 +20,6 @@ pub(crate) async fn watch_cpu(node: Arc<Node>) {
         if let Some(probe) = node.cpu.tick(Sample { queued, has_progressed, dropped_calls, dropped_timeout }) {
             spawn_boxed_on(&node.runtime, run_probe(Arc::clone(&node), probe));
         }
-        if let Some(delay) = node.cpu.lasting_delay() {
-            node.admission.record_scheduling_delay(delay);
-        }
     }
 }
 

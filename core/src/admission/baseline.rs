@@ -9,9 +9,8 @@
 //! Healthy calls cannot wait for two periods. So a higher baseline is *suspected* at once if the latency
 //! [jumps](Latency), or [rises without more throughput](MeanLatency). That opens the window. A stall, a large batch or
 //! a loss of capacity can look the same. The suspicion therefore ends if calls exceed the capacity anyway. It also ends
-//! if the load has risen, because this member could then take the whole backend from the others. Finally, it ends
-//! if a lasting scheduling delay of the member explains the latency. If no queue needs a full drain, a short one tests
-//! a high estimate that the mean latency exceeds by half. Healthy calls can afford that.
+//! if the load has risen, because this member could then take the whole backend from the others. If no queue needs a
+//! full drain, a short one tests a high estimate that the mean latency exceeds by half. Healthy calls can afford that.
 //!
 //! Background work follows no suspicion. Its own large batches would cause the next jump, and raise its target again.
 
@@ -33,9 +32,6 @@ const MAX_QUEUEING: Micros = 1_000_000;
 
 /// The recent latency falls by this fraction with each faster commit.
 const RECENT_DIVISOR: Micros = 16;
-
-/// Work passes through the run queue about this often while it holds its permit.
-const RUN_QUEUE_PASSES: Micros = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct Baseline {
@@ -122,12 +118,6 @@ impl Baseline {
         self.latency.lowest = 0;
         self.mean.note_excess();
         self.suspected = 0;
-    }
-
-    /// Whether a suspicion opens the window, although the wait for a thread explains it.
-    pub(super) fn is_explained_by(&self, scheduling_delay: Micros) -> bool {
-        let opens_window = self.suspected > self.measured.max(TARGET_MICROS / 2);
-        opens_window && RUN_QUEUE_PASSES * scheduling_delay >= self.suspected
     }
 
     /// Whether work that began at this time takes far longer than a later commit has. It then waits for something else

@@ -181,10 +181,10 @@ impl CpuMonitor {
         sheds.then(|| self.timeout.saturating_add(self.timeout / 8))
     }
 
-    /// The scheduling delay, if a runtime that makes progress has had one for a second.
+    /// Whether a runtime that makes progress has had a scheduling delay for a second.
     #[must_use]
-    pub fn lasting_delay(&self) -> Option<Duration> {
-        (self.now >= self.delayed_since + MIN_LASTING_DELAY).then(|| self.delay())
+    pub fn has_lasting_delay(&self) -> bool {
+        self.now >= self.delayed_since + MIN_LASTING_DELAY
     }
 
     /// The probe of the latest tick has had no time to run.

@@ -213,8 +213,9 @@ impl Permits {
                 }
                 window.record_commit(now, self.class, latency, rows);
             }
+            WorkOutcome::Thrashing => window.baseline.note_excess(),
             WorkOutcome::Other if !self.has_committed => self.mean_rows = 1.0,
-            WorkOutcome::Aborted | WorkOutcome::Other => {}
+            WorkOutcome::Other => {}
         }
 
         if is_draining {
@@ -270,7 +271,7 @@ impl Permits {
     fn weight(&self, latency: f32, target: f32, grant: Grant, outcome: WorkOutcome) -> f32 {
         match outcome {
             WorkOutcome::Succeeded { .. } if !grant.is_read => 1.0,
-            WorkOutcome::Aborted => 0.0,
+            WorkOutcome::Thrashing => 0.0,
             // A query that was cancelled may still occupy its connection.
             WorkOutcome::Other if grant.is_read && self.class == Class::Call => 0.0,
             _ => (GAIN_WITHOUT_COMMIT * latency / target.min(target_of_class(self.class) as f32)).min(1.0),
@@ -284,7 +285,7 @@ impl Permits {
     fn uncount_overtaken(&mut self, now: Micros, later: Grant, outcome: WorkOutcome, window: &mut Window) {
         let min_age = match outcome {
             WorkOutcome::Succeeded { .. } => MIN_STUCK,
-            WorkOutcome::Aborted => return,
+            WorkOutcome::Thrashing => return,
             WorkOutcome::Other if later.is_read || self.class != Class::Call => return,
             WorkOutcome::Other => self.target(target_of(later.timeout), false, window),
         };

@@ -719,20 +719,21 @@ fn pause_raises_only_the_target_of_calls() {
 }
 
 #[test]
-fn scheduling_delay_ends_the_suspicion_that_it_explains() {
-    let suspected_after = |delay| {
+fn thrashing_ends_a_suspicion() {
+    let suspected_after = |outcome| {
         let mut controller = Controller::default();
         let baseline = &mut controller.window.baseline;
         baseline.record(10_000, 10_000, 1);
         baseline.record(1_010_000, 1_000_000, 1);
-        controller.record_scheduling_delay(at(1_010), Duration::from_millis(delay));
+        let grant = controller.force(at(1_010), &call("add", 1_010));
+        controller.finish(at(1_260), grant, outcome);
         controller.window.baseline.suspected
     };
-    assert_eq!([100, 300].map(suspected_after), [1_000_000, 0]);
+    assert_eq!([WorkOutcome::Other, WorkOutcome::Thrashing].map(suspected_after), [1_000_000, 0]);
 }
 
 #[test]
-fn aborted_attempts_do_not_keep_the_window_open() {
+fn thrashing_does_not_keep_the_window_open() {
     let mut controller = Controller::default();
     let mut round = |now, outcome| {
         let grants = fill(&mut controller, now, &call("add", now));
@@ -742,7 +743,7 @@ fn aborted_attempts_do_not_keep_the_window_open() {
         grants.len()
     };
     let open = (0..5).fold(0, |_, number| round(100 * number, ONE_ROW));
-    let closed = (5..50).fold(0, |_, number| round(100 * number, WorkOutcome::Aborted));
+    let closed = (5..50).fold(0, |_, number| round(100 * number, WorkOutcome::Thrashing));
     assert!(open > 100 && closed < 20, "{open} and then {closed} permits");
 }
 

@@ -60,8 +60,12 @@ pub enum WorkOutcome {
         /// The size of that commit.
         rows: u16,
     },
-    /// It was an attempt of an atomic call that was aborted, or has no definite answer. It earns no permit.
-    Aborted,
+    /// It was an attempt of an atomic call, and was aborted during a
+    /// [lasting scheduling delay](super::cpu::CpuMonitor::has_lasting_delay). The member has admitted so many calls
+    /// that they mostly wait for each other's grains. So this earns no permit, and shows that calls exceed the capacity.
+    ///
+    /// Neither sign is enough alone. One stuck grain causes aborts, and other tasks can cause the delay.
+    Thrashing,
     /// It has failed otherwise, or has needed no commit.
     Other,
 }

@@ -278,11 +278,6 @@ impl Admission {
         self.permit(self.update(|controller, now| controller.force(now, &work)))
     }
 
-    /// See [`Controller::record_scheduling_delay`].
-    pub(crate) fn record_scheduling_delay(self: &Arc<Self>, delay: Duration) {
-        self.update(|controller, now| controller.record_scheduling_delay(now, delay));
-    }
-
     /// See [`Controller::backlog_of`].
     pub(crate) fn backlog_of(&self, kind: &str) -> usize {
         lock(&self.state).controller.backlog_of(kind)
@@ -387,10 +382,10 @@ impl AdmissionPermit {
         }
     }
 
-    /// Returns the permit of an attempt of an atomic call that has been given up.
+    /// Returns it with the outcome [`WorkOutcome::Thrashing`].
     #[cfg(feature = "serde")]
-    pub(crate) fn abort(mut self) {
-        self.state = PermitState::Held(WorkOutcome::Aborted);
+    pub(crate) fn finish_thrashing(mut self) {
+        self.state = PermitState::Held(WorkOutcome::Thrashing);
     }
 
     /// Lets other work have the permit, because this work waits for something other than the backend.

@@ -53,8 +53,9 @@ impl CpuLoad {
         lock(&self.state).monitor.interval()
     }
 
-    pub(crate) fn lasting_delay(&self) -> Option<Duration> {
-        lock(&self.state).monitor.lasting_delay()
+    #[cfg(feature = "serde")]
+    pub(crate) fn has_lasting_delay(&self) -> bool {
+        lock(&self.state).monitor.has_lasting_delay()
     }
 
     pub(crate) fn tick(&self, sample: Sample) -> Option<Probe> {

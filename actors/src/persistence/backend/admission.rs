@@ -19,6 +19,12 @@ impl GrainBackend {
         &self.node().admission
     }
 
+    /// Whether the member's tasks have been waiting for a thread for a while.
+    #[cfg(feature = "serde")]
+    pub(crate) fn has_lasting_delay(&self) -> bool {
+        self.node().cpu.has_lasting_delay()
+    }
+
     /// The work of a direct call or a one-way message that is not wrapped, or of a tick.
     #[inline]
     pub(crate) fn work_of<'a>(&'a self, message: &'a Envelope) -> Work<'a> {

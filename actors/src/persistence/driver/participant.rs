@@ -229,9 +229,9 @@ impl Participant<'_> {
         call.results.push(result.data());
         let answer = Next::new(self.backend, self.pipeline, mode, message, caller).pass_on(call, write).await;
         match answer.as_ref().map(classify) {
-            Ok(Returned::Abort) | Err(_) => permit.abort(),
+            Ok(Returned::Abort) | Err(_) if self.backend.has_lasting_delay() => permit.finish_thrashing(),
             // A duplicate has only read its answer, so its latency is not that of a commit.
-            Ok(returned) => permit.finish(returned == Returned::Results && mode != Mode::Duplicate, rows),
+            returned => permit.finish(matches!(returned, Ok(Returned::Results)) && mode != Mode::Duplicate, rows),
         }
         let answer = match answer {
             Ok(answer) => answer,

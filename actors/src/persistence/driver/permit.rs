@@ -46,11 +46,10 @@ impl TurnPermit {
         }
     }
 
-    /// Returns the permit of an attempt of an atomic call that has been given up.
     #[cfg(feature = "serde")]
-    pub(super) fn abort(self) {
+    pub(super) fn finish_thrashing(self) {
         if let Some(admission) = self.admission {
-            admission.abort();
+            admission.finish_thrashing();
         }
     }
 }

@@ -201,7 +201,7 @@ fn delay_of_a_burst_or_of_a_blocked_runtime_does_not_last() {
     let has_lasted = |runtime: &mut Runtime, load| {
         (0..40).any(|_| {
             runtime.run(SECOND / 10, load);
-            runtime.monitor.lasting_delay().is_some()
+            runtime.monitor.has_lasting_delay()
         })
     };
     let mut runtime = Runtime::new();
