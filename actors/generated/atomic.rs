@@ -8,6 +8,8 @@ pub struct AtomicHeader {
     pub only_activates: bool,
     #[prost(bool, tag = "20")]
     pub skips_interceptors: bool,
+    #[prost(uint32, tag = "21")]
+    pub age_micros: u32,
 }
 impl ::prost::Name for AtomicHeader {
     const NAME: &'static str = "AtomicHeader";

@@ -242,16 +242,11 @@ impl Envelope {
     }
 
     /// Whether it is a part of an atomic call that had begun before `other` arrived.
+    #[cfg(feature = "serde")]
     pub(crate) fn is_part_of_older_call(&self, other: &Self) -> bool {
-        /// A field of an `AtomicCall`.
-        #[derive(prost::Message)]
-        struct Age {
-            #[prost(uint32, tag = "21")]
-            micros: u32,
-        }
         let Some((own, other)) = self.origin.deadline.zip(other.origin.deadline) else { return false };
         let arrived_later_by = own.begin.saturating_duration_since(other.begin);
-        self.data.decode().is_ok_and(|age: Age| Duration::from_micros(age.micros.into()) > arrived_later_by)
+        self.atomic_header().is_some_and(|header| Duration::from_micros(header.age_micros.into()) > arrived_later_by)
     }
 
     /// The timeout of a call from another node, unless that is known to come from a change, a job or the library.

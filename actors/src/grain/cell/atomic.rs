@@ -12,6 +12,7 @@ use super::Cell;
 use super::transactions::InternalStep;
 use crate::call::atomic::{AtomicCall, Visit, cancelled};
 use crate::call::{Envelope, ErrorCode, GrainError, Reply, ReplyTo};
+use crate::node::Subqueue;
 use crate::persistence::{Driver, KeyCheck, PartCaller as _};
 use crate::runtime::sync::lock;
 use crate::telemetry::activity::Source;
@@ -47,6 +48,7 @@ impl Cell {
                 return Ok(InternalStep::Done);
             }
             let work = driver.work_of_wrapped(&call.method, message);
+            let work = if call.attempt > 1 { work.in_subqueue(Subqueue::Retries) } else { work };
             let work = if may_commit { work } else { work.read() };
             if !self.admit(driver, message, work.at_job_depth(call.job_depth)).await
                 // A commit without a turn may have begun during the wait.

@@ -1,5 +1,6 @@
 //! A cluster keeps answering when its database or its CPU is the limit. `--nocapture` prints the figures of each test.
 
+mod atomic;
 mod background;
 mod calls;
 mod cpu;

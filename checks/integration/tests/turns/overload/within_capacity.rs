@@ -188,45 +188,6 @@ async fn atomic_calls_do_not_wait_for_the_admission_of_another_call() {
     assert_eq!(fixture.context().metrics().unwrap().atomic_fences, 0);
 }
 
-/// The later part starts behind more calls than a grain examines.
-#[tokio::test(start_paused = true)]
-async fn later_part_passes_a_long_queue_of_newer_calls() {
-    let fixture = Fixture::start(Model::Distant(10 * MILLISECOND)).await;
-    prepare(3, async |number| fixture.counter(number).add(0).await).await;
-    let transfer = async |from, to, timeout| {
-        let parts = (fixture.counter(from).add(0), fixture.counter(to).add(0));
-        let result: Result<_, CallError> = fixture.context().atomically(parts).deadline(timeout).await;
-        result.unwrap();
-        Instant::now()
-    };
-    let began = Instant::now();
-    let newer = join_all((0..80).map(|_| transfer(1, 2, 6 * SECOND)));
-    let (newer, older) = tokio::join!(newer, transfer(0, 1, 5 * SECOND));
-    assert!(newer.iter().filter(|end| **end > older).count() >= 32, "it has taken {:?}", older - began);
-}
-
-#[tokio::test(start_paused = true)]
-async fn later_parts_do_not_starve_a_call_with_a_long_timeout() {
-    let fixture = Fixture::start(Model::Distant(50 * MILLISECOND)).await;
-    prepare(6, async |number| fixture.counter(number).add(0).await).await;
-    let transfer = async |from, to, timeout| {
-        let parts = (fixture.counter(from).add(0), fixture.counter(to).add(0));
-        let result: Result<_, CallError> = fixture.context().atomically(parts).deadline(timeout).await;
-        result.unwrap();
-    };
-    let repeat = async |from| loop {
-        transfer(from, 4, 5 * SECOND).await;
-    };
-    let patient = async {
-        sleep(SECOND).await;
-        tokio::time::timeout(4 * SECOND, transfer(4, 5, 60 * SECOND)).await
-    };
-    tokio::select! {
-        _ = join_all((0..4).map(repeat)) => unreachable!(),
-        result = patient => result.expect("it has starved"),
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn subscribers_that_store_nothing_keep_up() {
     let fixture = Fixture::start(Model::Distant(2 * MILLISECOND)).await;
