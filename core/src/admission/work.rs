@@ -62,7 +62,7 @@ pub enum WorkOutcome {
     },
     /// It was an attempt of an atomic call, and was aborted during a
     /// [lasting scheduling delay](super::cpu::CpuMonitor::has_lasting_delay). The member has admitted so many calls
-    /// that they mostly wait for each other's grains. So this earns no permit, and shows that calls exceed the capacity.
+    /// that they mostly wait for each other. So this earns no permit, and shows that calls exceed the capacity.
     ///
     /// Neither sign is enough alone. One stuck grain causes aborts, and other tasks can cause the delay.
     Thrashing,
