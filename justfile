@@ -22,7 +22,7 @@ explore *arguments:
 # Runs rolling upgrades and rollbacks from each released version, for the given number of seconds each.
 upgrade seconds='3600':
     .ci/update {{ seconds }}
-    WITNESS=stop-first .ci/update {{ seconds }}
+    WITNESS=stop-first .ci/update --from 0.1.5 {{ seconds }}
     .ci/update --from 0.1.4 {{ seconds }}
     .ci/update --from 0.1.3 {{ seconds }}
     .ci/update --from 0.1.2 {{ seconds }}

@@ -25,9 +25,9 @@
 //!    has less time left than a commit takes. If calls would keep missing their deadlines, their queue is *overloaded*.
 //!    It then serves new calls first, keeps few of them, and sheds the others at once.
 //!
-//! A method that awaits anything [suspends](Admission::suspend) its permit. An atomic call keeps its permit while it
-//! waits for its next grain. Probes guarantee progress even then. The window shrinks if such calls are
-//! [thrashing](WorkOutcome::Thrashing).
+//! A method that awaits anything [suspends](Admission::suspend) its permit. So does the retry of an atomic call,
+//! whereas its first attempt keeps the permit while it waits for the next grain. Probes guarantee progress even then.
+//! The window shrinks if such calls are [thrashing](WorkOutcome::Thrashing).
 //!
 //! Permits do not limit the work that waits for a thread. [`cpu`] has the rules for that.
 //!

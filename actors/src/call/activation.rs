@@ -241,7 +241,7 @@ impl Envelope {
         self.is(Reserved::Atomic) && self.data.decode().is_ok_and(|earlier: EarlierParts| !earlier.results.is_empty())
     }
 
-    /// Whether it is a part of an atomic call that had begun before `other` arrived.
+    /// Whether it is a part of an atomic call whose attempt had begun before `other` arrived.
     #[cfg(feature = "serde")]
     pub(crate) fn is_part_of_older_call(&self, other: &Self) -> bool {
         let Some((own, other)) = self.origin.deadline.zip(other.origin.deadline) else { return false };

@@ -12,7 +12,6 @@ use super::Cell;
 use super::transactions::InternalStep;
 use crate::call::atomic::{AtomicCall, Visit, cancelled};
 use crate::call::{Envelope, ErrorCode, GrainError, Reply, ReplyTo};
-use crate::node::Subqueue;
 use crate::persistence::{Driver, KeyCheck, PartCaller as _};
 use crate::runtime::sync::lock;
 use crate::telemetry::activity::Source;
@@ -43,12 +42,12 @@ impl Cell {
 
         // The permit of the first part covers the later ones, which must not wait while it holds its grain.
         if call.position() == 0 {
-            // A later part holds other grains while it waits. A newer one would reorder calls, and starve this one.
+            // A later part holds other grains while it waits. One that is newer passes only during a wait for admission,
+            // since it would reorder calls and could starve this one.
             if self.try_let_part_pass(message, |part| part.is_part_of_older_call(message)) {
                 return Ok(InternalStep::Done);
             }
             let work = driver.work_of_wrapped(&call.method, message);
-            let work = if call.attempt > 1 { work.in_subqueue(Subqueue::Retries) } else { work };
             let work = if may_commit { work } else { work.read() };
             if !self.admit(driver, message, work.at_job_depth(call.job_depth)).await
                 // A commit without a turn may have begun during the wait.

@@ -103,8 +103,6 @@ pub(crate) enum Subqueue {
     /// For a method whose other calls may only change memory.
     Commits,
     Queries,
-    /// For the later attempts of atomic calls. Those that wait for a stuck grain keep their permits for seconds.
-    Retries,
 }
 
 /// Lets work use the storage backend. Dropping it returns the permit.

@@ -212,7 +212,7 @@ impl Participant<'_> {
     ) {
         let mut guard = FenceGuard(Some(self));
         let held = self.pipeline.lock().permit.take();
-        let permit = TurnPermit::for_commit(self.backend, held, None);
+        let mut permit = TurnPermit::for_commit(self.backend, held, None);
         let (prepared, publications) = self.end_turn();
         let write = match prepared.await.unwrap_or_else(|_| Err(aborted(StorageError::StaleWriter))) {
             Ok(write) => write,
@@ -227,6 +227,10 @@ impl Participant<'_> {
         // The first part holds the permit of the whole call. The others are taken to write as much.
         let rows = write.as_deref().map_or(0, rows_of).max(1) * (1 + call.later_parts.len());
         call.results.push(result.data());
+        // A retry may wait for a stuck grain for seconds, while the other calls of its method need the permit.
+        if call.attempt > 1 {
+            permit.suspend();
+        }
         let answer = Next::new(self.backend, self.pipeline, mode, message, caller).pass_on(call, write).await;
         match answer.as_ref().map(classify) {
             Ok(Returned::Abort) | Err(_) if self.backend.has_lasting_delay() => permit.finish_thrashing(),

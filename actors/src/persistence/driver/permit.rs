@@ -47,6 +47,13 @@ impl TurnPermit {
     }
 
     #[cfg(feature = "serde")]
+    pub(super) fn suspend(&mut self) {
+        if let Some(admission) = &mut self.admission {
+            admission.suspend();
+        }
+    }
+
+    #[cfg(feature = "serde")]
     pub(super) fn finish_thrashing(self) {
         if let Some(admission) = self.admission {
             admission.finish_thrashing();

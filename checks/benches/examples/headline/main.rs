@@ -4,7 +4,7 @@
 //! does not run everything twice.
 //!
 //! The arguments are names of [runs](runs::ALL); without any, everything runs. Each run replaces its file in the folder
-//! `RESULTS`, which the script names after the source code of the libraries. The pages change only if those files have
+//! `RESULTS`, which the script names after the measured source code. The pages change only if those files have
 //! all their figures, from one machine. The run `curve` writes its chart itself.
 //!
 //! If `RELEASED` is the workspace of a release, the program [compares](release) the working tree with that instead.

@@ -90,7 +90,7 @@ pub(crate) fn audit_rooms(case: &str, directory: &Path) {
     check(case, "dropped states that no member counted", to_old.saturating_sub(dropped), 0);
     check_none(case, "rooms that started from a wrong state", &wrong);
     let has_moved_both_ways = if from_old > 0 { to_old > 0 } else { receiving_builds.len() > 1 };
-    assert!(kept > 0 && has_moved_both_ways, "{case}: too few rooms have moved");
+    check(case, "rooms have moved in both directions", kept > 0 && has_moved_both_ways, true);
 }
 
 /// The directory with the files.

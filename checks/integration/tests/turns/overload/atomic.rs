@@ -66,7 +66,7 @@ async fn later_parts_with_short_timeouts_starve_no_call() {
     }
 }
 
-/// Five times as many calls of the same method wait for the stuck grain.
+/// Five times as many calls of the same method wait for the stuck grain. Every tenth healthy call needs a retry.
 #[tokio::test(start_paused = true)]
 async fn stuck_grain_delays_no_atomic_call_of_other_grains() {
     const STUCK: u32 = 999;
@@ -77,12 +77,17 @@ async fn stuck_grain_delays_no_atomic_call_of_other_grains() {
             sleep(number * 10 * MILLISECOND).await;
             let parts = (fixture.counter(number % 500).add_slowly(0, Duration::ZERO), fixture.counter(STUCK).add(0));
             let result: Result<_, CallError> = fixture.context().atomically(parts).await;
-            result.unwrap_err();
+            let error = result.unwrap_err().to_string();
+            assert!(error.contains("has waited too long for counter/999"), "{error}");
         };
         let healthy = async |number: u32| {
             sleep(number * 50 * MILLISECOND).await;
             let began = Instant::now();
-            transfer(fixture, [500 + number, 750 + number], time, TIMEOUT).await - began
+            let busy_time = if number.is_multiple_of(10) { time + 300 * MILLISECOND } else { Duration::ZERO };
+            let busy = fixture.counter(750 + number).add_slowly(0, busy_time);
+            let (busy, end) = tokio::join!(busy, transfer(fixture, [500 + number, 750 + number], time, TIMEOUT));
+            busy.unwrap();
+            end - began
         };
         let calls = async { tokio::join!(join_all((0..1_000).map(doomed)), join_all((0..200).map(healthy))).1 };
         let latencies = tokio::select! {
@@ -91,6 +96,6 @@ async fn stuck_grain_delays_no_atomic_call_of_other_grains() {
             latencies = calls => latencies,
         };
         let worst = latencies.into_iter().max().unwrap();
-        assert!(worst < time + SECOND / 2, "{worst:?}");
+        assert!(worst < 2 * time + SECOND, "{worst:?}");
     }
 }
