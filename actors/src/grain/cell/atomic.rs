@@ -42,8 +42,8 @@ impl Cell {
 
         // The permit of the first part covers the later ones, which must not wait while it holds its grain.
         if call.position() == 0 {
-            // A later part holds other grains while it waits. A newer one passes only during a wait for admission,
-            // since it would reorder calls and could starve this one.
+            // A later part holds other grains while it waits. Here only an older call passes, because newer ones
+            // would reorder the calls of a task and could starve this one.
             if self.try_let_part_pass(message, |part| part.is_part_of_older_call(message)) {
                 return Ok(InternalStep::Done);
             }
