@@ -18,6 +18,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{builder, failure, store, stored};
 
+/// With serde_json's `arbitrary_precision`, a number owns its digits, and a value with a float is decoded in two ways.
+const PER_VALUE: usize = if std::mem::needs_drop::<serde_json::Number>() { 2 } else { 1 };
+
 thread_local! {
     static DECODINGS: Cell<usize> = const { Cell::new(0) };
 }
@@ -88,11 +91,11 @@ async fn only_the_receiver_decodes_a_plain_value() {
     assert_eq!(stored(&cluster, "diary", "a").await.unwrap(), r#"{"pageCount":2,"rating":0.0}"#);
 
     assert_eq!(diary.take(vec![Note::default()], None).await, Ok(1));
-    assert_eq!(DECODINGS.take(), 1);
+    assert_eq!(DECODINGS.take(), PER_VALUE);
     diary.give(1.0).await.unwrap();
-    assert_eq!(DECODINGS.take(), 1);
+    assert_eq!(DECODINGS.take(), PER_VALUE);
     diary.watch().await.unwrap().next().await.unwrap().unwrap();
-    assert_eq!(DECODINGS.take(), 2, "the reader, and the check of the second item's null");
+    assert_eq!(DECODINGS.take(), 2 * PER_VALUE, "the reader, and the check of the second item's null");
 }
 
 #[tokio::test(start_paused = true)]
@@ -100,9 +103,9 @@ async fn plain_value_within_another_type_is_checked() {
     let cluster = builder().kind(Kind::of::<Diary>()).start().await;
     let diary = DiaryClient::new(cluster.member(0).context(), "a");
     diary.take_mixed(Note::default(), Checked(Note::default())).await.unwrap();
-    assert_eq!(DECODINGS.take(), 4);
+    assert_eq!(DECODINGS.take(), 4 * PER_VALUE);
     diary.give_checked().await.unwrap();
-    assert_eq!(DECODINGS.take(), 2);
+    assert_eq!(DECODINGS.take(), 2 * PER_VALUE);
 }
 
 #[tokio::test(start_paused = true)]
