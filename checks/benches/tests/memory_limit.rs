@@ -113,6 +113,14 @@ impl Member {
         let Some(output) = self.run(&[shape], times_the_budget * self.budget, active).await else { return };
         assert!(!output.contains("memory budget"), "{output}");
     }
+
+    async fn holds_all_shapes(self) {
+        let shapes = [TEXT, VALUES, JOBS, MAPS, WRITE_BEHIND, UNSTORED];
+        for shape in shapes {
+            self.holds(shape, 10).await;
+        }
+        self.run(&shapes, 2 * self.budget, 0).await;
+    }
 }
 
 fn figure(output: &str, prefix: &str) -> usize {
@@ -162,13 +170,12 @@ async fn burst_of_callers_stays_in_the_container() {
 #[tokio::test]
 #[ignore = "long"]
 async fn all_shapes_stay_in_the_container() {
-    let budget = std::env::var("GRISTMILL_BUDGET_MIB").map_or(64, |size| size.parse().unwrap()) * MIB;
-    let shapes = [TEXT, VALUES, JOBS, MAPS, WRITE_BEHIND, UNSTORED];
-    for program in [SYSTEM, MIMALLOC] {
-        let member = Member { program, budget, ..Member::SMALL };
-        for shape in shapes {
-            member.holds(shape, 10).await;
-        }
-        member.run(&shapes, 2 * budget, 0).await;
-    }
+    Member::SMALL.holds_all_shapes().await;
+}
+
+/// This is the smallest container that `docs/configuration.md` recommends for mimalloc.
+#[tokio::test]
+#[ignore = "long"]
+async fn all_shapes_stay_in_the_container_with_mimalloc() {
+    Member { program: MIMALLOC, budget: 128 * MIB, ..Member::SMALL }.holds_all_shapes().await;
 }
