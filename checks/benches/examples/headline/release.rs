@@ -1,6 +1,7 @@
 //! The throughput of the working tree relative to a release.
 //!
-//! Each side runs its own benchmarks, and they take turns to begin a round. A ratio compares the same round.
+//! Each side runs its own benchmarks, and they take turns to begin a round. A ratio compares the same round. On a
+//! shared machine, the ratio of one round is often wrong by a fifth, so five rounds cannot show a loss of a tenth.
 
 use std::path::Path;
 
@@ -39,19 +40,22 @@ const THROUGHPUTS: &[(&str, &str, &str)] = &[
     ("remote", "trait in memory", "call x100 throughput"),
 ];
 
-/// Prints a Markdown table. `released` is the release's workspace.
+/// Prints a Markdown table of the median throughputs, and the geometric mean of the ratios. `released` is the release's
+/// workspace.
 pub(crate) fn compare(released: &Path, names: &[String]) {
     let runs = runs::select(RUNS, names);
     let sides = [workspace(), released];
+    let count = setting("ROUNDS", 15);
+    assert!(count >= 2, "set ROUNDS to 2 or more, because one round has no standard error");
     for side in sides {
         runs::build(&runs, side);
     }
 
-    println!("| throughput per second | working tree | release | ratio | range of the rounds |");
+    println!("| throughput per second | working tree | release | ratio | ± 2 standard errors |");
     println!("| --- | --- | --- | --- | --- |");
     for run in runs {
         let mut rounds: [Vec<Results>; 2] = Default::default();
-        for round in 0..setting("ROUNDS", 5) {
+        for round in 0..count {
             for side in alternating(round, sides.len()) {
                 rounds[side].push(Results::parse(&run.execute(sides[side])));
             }
@@ -65,9 +69,16 @@ pub(crate) fn compare(released: &Path, names: &[String]) {
 fn print_row(key: &Key, rounds: &[Vec<Results>; 2]) {
     let rate = |results: &Results| results.get(key).unwrap_or_else(|| panic!("a round lacks {key}")).median;
     let [current, released] = rounds.each_ref().map(|side| Vec::from_iter(side.iter().map(rate)));
-    let ratios = Vec::from_iter(current.iter().zip(&released).map(|(current, released)| current / released));
-    let least = ratios.iter().copied().fold(f64::INFINITY, f64::min);
-    let greatest = ratios.iter().copied().fold(0.0, f64::max);
-    let medians = [current, released, ratios].map(|values| round(median(values))).join(" | ");
-    println!("| {key} | {medians} | {least:.2} to {greatest:.2} |");
+    let logarithms = Vec::from_iter(current.iter().zip(&released).map(|(current, released)| (current / released).ln()));
+    let (mean, error) = mean_and_standard_error(&logarithms);
+    let [ratio, least, greatest] = [mean, mean - 2.0 * error, mean + 2.0 * error].map(f64::exp);
+    let medians = [current, released].map(|values| round(median(values))).join(" | ");
+    println!("| {key} | {medians} | {ratio:.2} | {least:.2} to {greatest:.2} |");
+}
+
+fn mean_and_standard_error(values: &[f64]) -> (f64, f64) {
+    let count = values.len() as f64;
+    let mean = values.iter().sum::<f64>() / count;
+    let variance = values.iter().map(|value| (value - mean).powi(2)).sum::<f64>() / (count - 1.0);
+    (mean, (variance / count).sqrt())
 }
