@@ -33,6 +33,8 @@ pub(super) enum Cause {
     Discard,
     /// Without a witness, a cluster that has formed in an outage cannot know when the previous one has stopped serving.
     Takeover,
+    /// Despite a witness, another cluster has served at the same time. Nothing records which grains it has served.
+    SplitBrain,
     Deletion,
     /// Not for a movable grain.
     OtherWriter,
@@ -91,6 +93,7 @@ pub(super) fn cause(history: &History, activation: &Activation) -> Option<Cause>
         None | Some("aborted") if activation.grain == Grain::Room => return end.cause_in_transit(),
         Some("discarded" | "stopped") if !is_movable && end.is_discarded() => Cause::Discard,
         Some("discarded") if end.follows_a_start_in_an_outage() => Cause::Takeover,
+        Some("discarded") if is_movable && end.runs_in_a_split_brain() => Cause::SplitBrain,
         None | Some("aborted") if end.may_time_out() => Cause::Timeout,
         _ => return None,
     };
@@ -121,6 +124,19 @@ impl End<'_> {
         let overlaps = |it: &Activation| it.began < self.life.end && it.ended.is_none_or(|end| end > self.life.start);
         let mut others = self.history.activations.iter().filter(|it| it.grain == grain && it.process != process);
         others.any(|it| overlaps(it) && self.history.may_be_split([process.host, it.process.host], &self.life))
+    }
+
+    /// Whether a member of another cluster has activated grains meanwhile, with faults that a witness cannot cover.
+    fn runs_in_a_split_brain(&self) -> bool {
+        let history = self.history;
+        let own = self.activation;
+        let is_foreign = |other: &Activation| {
+            let members = own.member.zip(other.member).filter(|(first, second)| first != second);
+            members.is_some_and(|(first, second)| !history.share_a_topology(first, second, &(..self.life.end)))
+        };
+        let mut others = history.activations.iter().filter(|it| self.life.contains(&it.began) && is_foreign(it));
+        history.setup.membership == Membership::Witness
+            && others.any(|it| history.may_be_split([own.process.host, it.process.host], &self.life))
     }
 
     fn own_commits(&self) -> impl Iterator<Item = OwnCommit<'_>> {
