@@ -209,6 +209,12 @@ impl<T> Admission<T> {
         self.queues.get(&work.queue()).is_some_and(|queue| queue.is_overloaded(micros(now)))
     }
 
+    /// Whether calls have recently exceeded the capacity of the backend.
+    #[must_use]
+    pub const fn calls_exceed_capacity(&self) -> bool {
+        self.window.baseline.calls_exceed_capacity()
+    }
+
     /// Grants a permit to work that has already begun, even if the window is full.
     pub fn force(&mut self, now: Timestamp, work: &Work<'_>) -> Grant {
         let now = self.advance(now);

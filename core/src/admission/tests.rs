@@ -452,6 +452,27 @@ fn calls_do_not_begin_too_late_at_the_start_of_a_flood() {
     }
 }
 
+/// The backend needs 70 ms for a commit, so the floor of the window takes over a second. The late call has 900 ms left.
+#[test]
+fn flood_begins_no_late_call_at_the_floor_of_the_window() {
+    let late_call_begins = |is_flood: bool| {
+        let mut controller = Controller::default();
+        let start = 6_000;
+        let floor = fill(&mut controller, start, &call("add", start));
+        let end = start + 70 * floor.len() as u64;
+        controller.request(at(start), &call("add", end + 900 - 5_000), 0, "late");
+        controller.request(at(start), &call("add", start), 0, "newer");
+        for (grant, now) in floor.into_iter().zip((start + 70..).step_by(70)) {
+            controller.finish(at(now), grant, ONE_ROW);
+        }
+        if is_flood {
+            controller.window.baseline.note_excess();
+        }
+        from_fn(|| controller.poll(at(end))).any(|(name, grant)| name == "late" && grant.is_some())
+    };
+    assert_eq!([false, true].map(late_call_begins), [true, false]);
+}
+
 /// After a stall of 700 ms, the backend needs a millisecond for each commit. The calls reach the queue before that
 /// stall ends, or after it.
 #[test]
