@@ -7,6 +7,9 @@ pub struct LookupExtension {
     /// of the lookup itself.
     #[prost(uint64, optional, tag = "100")]
     pub timeout_micros: ::core::option::Option<u64>,
+    /// For how long its caller has already waited.
+    #[prost(uint64, tag = "101")]
+    pub waited_micros: u64,
 }
 impl ::prost::Name for LookupExtension {
     const NAME: &'static str = "LookupExtension";

@@ -160,21 +160,21 @@ impl Envelope {
     }
 
     /// Moves the metadata of an arriving call into its origin. A malformed call stays as it is, and is rejected.
+    /// Returns its [whole timeout](super::metadata::with_timeout), if the sender has added that.
     #[inline(always)]
-    pub(crate) fn unwrap_metadata(&mut self) {
+    pub(crate) fn unwrap_metadata(&mut self) -> Option<Duration> {
         #[cold]
-        fn unwrap(this: &mut Envelope) {
-            if this.is(Reserved::WithMetadata)
-                && let Some(call) = Values::unwrap(&this.data)
-            {
+        fn unwrap(this: &mut Envelope) -> Option<Duration> {
+            let call = this.is(Reserved::WithMetadata).then(|| Values::unwrap(&this.data))??;
+            // The wrapper may have only a timeout. The calls of the grain must not be wrapped because of that.
+            if call.metadata.needs_wrapping() {
                 this.origin.metadata = call.metadata;
-                this.message = call.method.into();
-                this.data = call.message.into();
             }
+            this.message = call.method.into();
+            this.data = call.message.into();
+            call.timeout
         }
-        if self.is_reserved() {
-            unwrap(self);
-        }
+        if self.is_reserved() { unwrap(self) } else { None }
     }
 
     /// The name and the data with which the message is forwarded to another member.
@@ -445,6 +445,15 @@ mod tests {
         let mut call = Envelope::new(name.into(), data);
         call.origin.deadline = Some(crate::call::Deadline { begin: Instant::now(), end: Instant::now() });
         call
+    }
+
+    #[test]
+    fn wrapped_timeout_adds_no_metadata() {
+        let timeout = Duration::from_secs(1);
+        let data = crate::call::metadata::with_timeout("add", &Payload::default(), timeout).unwrap();
+        let mut call = call(Reserved::WithMetadata.name(), data);
+        assert_eq!(call.unwrap_metadata(), Some(timeout));
+        assert!(call.message == "add" && call.origin.metadata.is_none());
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::transaction::job::CallingJob;
@@ -15,6 +16,7 @@ use prost::Message;
 use self::text::{Notation, Text};
 use super::awaited::GrainMethod;
 use super::request_error::RequestError;
+use super::reserved::Reserved;
 
 /// The total size of the names and values of a call.
 pub(crate) const MAX_METADATA_BYTES: usize = 4 * 1024;
@@ -140,7 +142,8 @@ struct Contents {
     invalid: BTreeMap<&'static str, String>,
 }
 
-/// A call with metadata. A member that does not know this message rejects it, instead of running the call without.
+/// A call with metadata, or with its whole timeout. A member that does not know this message rejects it, instead of
+/// running the call without.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct WithMetadata {
     #[prost(btree_map = "string, string", tag = "1")]
@@ -157,6 +160,9 @@ pub(crate) struct WithMetadata {
     /// Version 0.1.4 ignores it.
     #[prost(bool, tag = "6")]
     must_not_create: bool,
+    /// See [`with_timeout`]. Version 0.1.5 ignores it.
+    #[prost(uint32, tag = "7")]
+    timeout_millis: u32,
 }
 
 /// The parts of a [wrapped](Values::wrap) call.
@@ -164,6 +170,8 @@ pub(crate) struct UnwrappedCall {
     pub(crate) metadata: Values,
     pub(crate) method: String,
     pub(crate) message: Bytes,
+    /// See [`with_timeout`].
+    pub(crate) timeout: Option<Duration>,
 }
 
 impl Values {
@@ -332,6 +340,7 @@ impl Values {
             is_own: self.is_own(),
             calling_job,
             must_not_create: self.must_not_create(),
+            timeout_millis: 0,
         }
     }
 
@@ -343,11 +352,20 @@ impl Values {
 
 impl WithMetadata {
     pub(crate) fn unwrapped(self) -> UnwrappedCall {
-        let Self { entries, method, message, is_own, calling_job, must_not_create } = self;
+        let Self { entries, method, message, is_own, calling_job, must_not_create, timeout_millis } = self;
         let contents = Contents { entries, is_own, must_not_create, calling_job, ..Contents::default() };
         let metadata = Values(Some(Arc::new(contents)));
-        UnwrappedCall { metadata, method, message }
+        let timeout = (timeout_millis > 0).then(|| Duration::from_millis(timeout_millis.into()));
+        UnwrappedCall { metadata, method, message, timeout }
     }
+}
+
+/// Wraps a call with its whole timeout, because a request has only the time that is left. It may already be wrapped.
+/// Returns `None` if that wrapper is malformed, or the timeout exceeds `u32::MAX` milliseconds.
+pub(crate) fn with_timeout(name: &str, data: &Payload, timeout: Duration) -> Option<Payload> {
+    let is_wrapped = name == Reserved::WithMetadata.name();
+    let call = if is_wrapped { data.decode().ok()? } else { Values::default().with_call(name, data.into()) };
+    Some(Payload::encode(&WithMetadata { timeout_millis: timeout.as_millis().try_into().ok()?, ..call }))
 }
 
 pub(crate) fn size_of_entries(entries: &BTreeMap<String, String>) -> usize {
@@ -371,5 +389,19 @@ mod tests {
         values.set(MetadataKey::new("t"), &String::from("acme"));
         let wrapped = values.wrap("pay", &Bytes::from("{}").into());
         assert_eq!(*wrapped, *b"\x0a\x09\x0a\x01t\x12\x04acme\x12\x03pay\x1a\x02{}");
+    }
+
+    #[test]
+    fn timeout_joins_the_metadata_of_a_call() {
+        let timeout = Duration::from_millis(100);
+        let plain = with_timeout("pay", &Bytes::from("{}").into(), timeout).unwrap();
+        assert_eq!(*plain, *b"\x12\x03pay\x1a\x02{}\x38\x64");
+
+        let mut values = Values::default();
+        values.set(MetadataKey::new("t"), &String::from("acme"));
+        let wrapped = values.wrap("pay", &Bytes::from("{}").into());
+        let call = Values::unwrap(&with_timeout(Reserved::WithMetadata.name(), &wrapped, timeout).unwrap()).unwrap();
+        assert_eq!((call.method.as_str(), call.timeout), ("pay", Some(timeout)));
+        assert_eq!(call.metadata.entries(), values.entries());
     }
 }

@@ -39,6 +39,9 @@ pub(crate) const RELAYS: &str = MOVES;
 /// The same kind also advertises that its host accepts [`Reserved::ByIdentity`].
 pub(crate) const CALLS_BY_IDENTITY: &str = MOVES;
 
+/// The same kind also shows that its host accepts [`Reserved::WithMetadata`], which version 0.1.1 rejects.
+pub(crate) const METADATA: &str = MOVES;
+
 /// The markers that every host advertises, as far as it has room for them.
 pub(crate) const HOST_MARKERS: [&str; 3] = [LIVE_TOPICS, BULK_HANDOVER, MOVES];
 

@@ -53,7 +53,8 @@ impl Origin {
 /// The interval during which a caller waits.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Deadline {
-    /// The time at which the message was sent, or arrived at this node.
+    /// The time at which the message was sent, or arrived at this node. In a flood, it can be the earlier time at which
+    /// a remote caller began to wait.
     pub(crate) begin: Instant,
     pub(crate) end: Instant,
 }

@@ -19,8 +19,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_core::placement::demand::Trigger;
 use gristmill_core::request::Failure;
-use gristmill_messages::ActivationId;
+use gristmill_messages::{ActivationId, Payload};
 use gristmill_transport::{Lane, Request, Target, watch};
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
@@ -31,9 +32,14 @@ use super::error::{AttemptError, is_full_mailbox, unreachable_failure};
 use super::message::{Encoded, Expect};
 use super::resolve::Lookup;
 use super::{GrainRef, RequestError, by_identity, flush, stored};
-use crate::call::metadata::Values;
-use crate::call::{EarlierCommits, Running};
+use crate::call::by_identity::MAX_WRAPPED_BYTES;
+use crate::call::metadata::{Values, with_timeout};
+use crate::call::reserved::{DRAINED, METADATA};
+use crate::call::{EarlierCommits, Reserved, Running};
 use crate::node::{Dequeued, Dispatched, Front, Hold, Node, Pid, Position, QueueKey, Queued, Rank, Retries, Unsent};
+
+/// A call carries its whole timeout after it has waited for more than this fraction of it.
+const LONG_WAIT_DIVISOR: u32 = 10;
 
 /// The longest time for which a retry blocks its queue if its future is not polled again.
 const HOLD_TIMEOUT: Duration = Duration::from_millis(100);
@@ -275,8 +281,12 @@ impl QueueSender {
             }
             Pid::Remote { endpoint, activation } => (endpoint, Target::Activation(*activation)),
         };
-        let request = Request { target, message: name, data, context: message.context.clone() };
+        let mut request = Request { target, message: name, data, context: message.context.clone() };
         if message.is_call {
+            if let Some(data) = with_whole_timeout(self.grain.cluster.current_node(), message) {
+                request.message = Reserved::WithMetadata.into();
+                request.data = data;
+            }
             let route = self.grain.cluster.current_node().peers.route(endpoint, Lane::Data, request, deadline);
             let (connection, request) = route.await.map_err(unreachable_failure)?;
             return Ok(Dispatched::Remote(connection.begin_call(&request, deadline).await?));
@@ -341,6 +351,19 @@ async fn in_time<T>(message: &Unsent, step: impl Future<Output = Result<T, Attem
         return Err(EXPIRED.into());
     }
     timeout_at(message.deadline, step).await.unwrap_or(Err(EXPIRED.into()))
+}
+
+/// Wraps the call of a method that has waited long, for `Admission::uses_whole_timeouts` of its receiver.
+fn with_whole_timeout(node: &Node, Unsent { name, data, trigger, timeout, deadline, .. }: &Unsent) -> Option<Payload> {
+    let waited = timeout.saturating_sub(*deadline - Instant::now());
+    if waited <= *timeout / LONG_WAIT_DIVISOR || *trigger != Trigger::Call || data.len() > MAX_WRAPPED_BYTES {
+        return None;
+    }
+    // Up to version 0.1.5, the receiver also wraps the calls that the method makes. So all members must accept that.
+    let view = node.view.load();
+    let mut members = view.topology().members().iter().chain(view.topology().leaving());
+    let is_accepted = members.all(|member| member.kinds.contains(METADATA) || member.kinds.contains(DRAINED));
+    is_accepted.then(|| with_timeout(name, data, *timeout))?
 }
 
 const fn has_not_run(failure: &Failure) -> bool {

@@ -123,7 +123,7 @@ impl Work<'_> {
 }
 
 impl Deadline {
-    /// `begin` is the time at which the call was sent, or arrived at this member.
+    /// `begin` is the time at which the caller began to wait, as far as this member knows.
     #[inline]
     #[must_use]
     pub const fn new(begin: Timestamp, end: Timestamp) -> Self {

@@ -272,6 +272,14 @@ impl Admission {
         self.limits(|| work) && self.update(|controller, now| controller.is_overloaded(now, &self.describe(work)))
     }
 
+    /// Whether a call or a lookup from another node counts with its whole timeout, instead of its remaining time.
+    ///
+    /// Each range of timeouts has its own queue. In a flood, a call that has waited for its lookup would get the
+    /// permits of an idle queue when it is too late to use them. At other times they help it to meet its deadline.
+    pub(crate) fn uses_whole_timeouts(self: &Arc<Self>) -> bool {
+        self.limits_any() && self.update(|controller, _| controller.calls_exceed_capacity())
+    }
+
     /// Returns a permit for work that has already begun, without a wait.
     pub(crate) fn force_acquire(self: &Arc<Self>, work: Work<'_>) -> AdmissionPermit {
         let work = self.describe(work);

@@ -155,7 +155,8 @@ fn set_deadlines(node: &Arc<Node>, directory: &Directory) {
 fn receive(node: &Arc<Node>, directory: &Directory, request: PeerRequest) {
     if request.is::<ActivationRequest>() {
         let (received, timeout) = request.timing();
-        match request.decode().ok().and_then(|it: LookupRequest| it.read(node.clock.at(received), timeout)) {
+        let read = |it: LookupRequest| it.read(node.clock.at(received), timeout, node.admission.uses_whole_timeouts());
+        match request.decode().ok().and_then(read) {
             Some((identity, demand)) => directory.locate_for(node, Arc::new(identity), demand, request),
             None => refuse_unknown(node, request),
         }

@@ -34,21 +34,31 @@ impl LookupRequest {
             Class::Caller => String::new(),
             Class::Background => BACKGROUND.into(),
         };
-        let timeout = demand.deadline().map(|(end, _)| end.since(now));
-        let timeout_micros = Some(timeout.and_then(|timeout| timeout.as_micros().try_into().ok()).unwrap_or(u64::MAX));
+        let (end, timeout) = demand.deadline().unzip();
+        let left = end.map_or(Duration::MAX, |end| end.since(now));
+        let waited = timeout.unwrap_or_default().saturating_sub(left);
+        let micros = |time: Duration| time.as_micros().try_into().unwrap_or(u64::MAX);
+        let extension = LookupExtension { timeout_micros: Some(micros(left)), waited_micros: micros(waited) };
         let message =
             ActivationRequest { cluster_identity: Some(grain.clone()), request_id, topology_hash: topology.get() };
-        Self { message, extension: LookupExtension { timeout_micros } }
+        Self { message, extension }
     }
 
-    /// `None` if it is malformed. `own_timeout` is that of the request itself.
-    pub(super) fn read(self, received: Timestamp, own_timeout: Option<Duration>) -> Option<(ClusterIdentity, Demand)> {
+    /// `None` if it is malformed. `own_timeout` is that of the request itself. With `uses_whole_timeout`, the timeout
+    /// of the demand includes the time for which its caller has already waited.
+    pub(super) fn read(
+        self,
+        received: Timestamp,
+        own_timeout: Option<Duration>,
+        uses_whole_timeout: bool,
+    ) -> Option<(ClusterIdentity, Demand)> {
         let grain = self.message.cluster_identity.filter(|grain| grain.validate().is_ok())?;
         let trigger = if self.message.request_id == BACKGROUND { Trigger::BackgroundLookup } else { Trigger::Lookup };
-        let timeout = self.extension.timeout_micros.map(Duration::from_micros).or(own_timeout);
-        let timeout = timeout.filter(|timeout| *timeout <= MAX_TIMEOUT);
+        let left = self.extension.timeout_micros.map(Duration::from_micros).or(own_timeout);
+        let left = left.filter(|left| *left <= MAX_TIMEOUT);
+        let waited = Duration::from_micros(if uses_whole_timeout { self.extension.waited_micros } else { 0 });
         let demand = Demand::new(trigger);
-        Some((grain, timeout.map_or(demand, |timeout| demand.until(received + timeout, timeout))))
+        Some((grain, left.map_or(demand, |left| demand.until(received + left, (waited + left).min(MAX_TIMEOUT)))))
     }
 }
 
@@ -193,7 +203,7 @@ mod tests {
 
     fn received(request: &impl Message) -> Option<Demand> {
         let request = LookupRequest::decode(request.encode_to_vec().as_slice()).unwrap();
-        Some(request.read(Timestamp::from_millis(100), Some(Duration::from_secs(5)))?.1)
+        Some(request.read(Timestamp::from_millis(200), Some(Duration::from_secs(5)), false)?.1)
     }
 
     fn demand(trigger: Trigger, begin: u64, end: u64) -> Demand {
@@ -205,8 +215,11 @@ mod tests {
         let grain = ClusterIdentity::new("greeter", "alice");
         let send = |demand| LookupRequest::new(&grain, demand, TopologyHash::default(), Timestamp::from_millis(7_000));
         let urgent = send(demand(Trigger::Lookup, 6_900, 7_300));
-        assert_eq!(received(&urgent), Some(demand(Trigger::Lookup, 100, 400)));
-        assert_eq!(received(&urgent.message), Some(demand(Trigger::Lookup, 100, 5_100)), "as from version 0.1.5");
+        assert_eq!(urgent.extension.encode_to_vec(), b"\xa0\x06\xe0\xa7\x12\xa8\x06\xa0\x8d\x06");
+        assert_eq!(received(&urgent), Some(demand(Trigger::Lookup, 200, 500)));
+        assert_eq!(received(&urgent.message), Some(demand(Trigger::Lookup, 200, 5_200)), "as from version 0.1.5");
+        let (_, whole) = urgent.read(Timestamp::from_millis(200), None, true).unwrap();
+        assert_eq!(whole, demand(Trigger::Lookup, 100, 500));
 
         assert_eq!(received(&send(Demand::default())), Some(Demand::default()));
 

@@ -69,7 +69,7 @@ impl Handler for Router {
         }
         match request.target {
             Target::Activation(activation) => match node.activations.get(activation) {
-                Some(handle) => deliver(&node, &*handle, envelope(request)),
+                Some(handle) => deliver(&node, &*handle, envelope(&node, request)),
                 None => match Reserved::of(&request.message) {
                     Some(Reserved::Heartbeat) => node.streams.readers.heard(peer.member),
                     Some(Reserved::ByIdentity) => by_identity::receive(&node, peer, request),
@@ -96,7 +96,7 @@ impl Handler for Router {
             return;
         }
         if let Some(handle) = node.activations.get(activation) {
-            deliver(&node, &*handle, envelope(request));
+            deliver(&node, &*handle, envelope(&node, request));
             return;
         }
         match ClusterIdentity::decode(grain) {
@@ -105,7 +105,7 @@ impl Handler for Router {
                 if !node.backlog.has(&grain) {
                     notify_deactivated(&node, peer.member, activation, Arc::clone(&grain));
                 }
-                forward(&node, &grain, envelope(request));
+                forward(&node, &grain, envelope(&node, request));
             }
             _ => node.telemetry.metrics.malformed.add_one(),
         }
@@ -152,12 +152,18 @@ impl Handler for Router {
 }
 
 #[inline(always)]
-fn envelope(request: IncomingRequest) -> Envelope {
+fn envelope(node: &Node, request: IncomingRequest) -> Envelope {
     let IncomingRequest { message, data, context, received, timeout, responder, .. } = request;
     let deadline = timeout.map(|timeout| Deadline { begin: received, end: received + timeout });
     let reply = if timeout.is_some() { ReplyTo::remote(responder) } else { ReplyTo::default() };
     let mut envelope = Envelope { message, data, origin: Origin::new(deadline, context), reply };
-    envelope.unwrap_metadata();
+    if let Some(timeout) = envelope.unwrap_metadata()
+        && node.admission.uses_whole_timeouts()
+        && let Some(deadline) = &mut envelope.origin.deadline
+        && let Some(begin) = deadline.end.checked_sub(timeout)
+    {
+        deadline.begin = begin.min(received);
+    }
     envelope
 }
 

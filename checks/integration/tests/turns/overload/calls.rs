@@ -118,6 +118,29 @@ async fn first_calls_that_only_load_are_shed_at_10x() {
     assert_first_calls_are_shed(Form::FirstInMailbox, true, 10.0).await;
 }
 
+/// Timeouts of 3 s and 5 s share a queue. But a load takes over a second, and less than 2.1 s would select another one.
+#[tokio::test(start_paused = true)]
+async fn remote_first_calls_share_the_queue_of_a_flood() {
+    let mut fixture = Fixture::start(SLOW_LOADS).await;
+    let client = fixture.cluster.add_client().await;
+    sleep(5 * SECOND).await;
+    let flood = Load::new(&fixture, Form::Plain, 300).await;
+    let first_calls = join_all((0..8).map(async |number| {
+        sleep(4 * SECOND + number * SECOND / 4).await;
+        let counter = CounterClient::new(fixture.cluster.member(client).context(), (1_000 + number).to_string());
+        counter.add(0).deadline(3 * SECOND).await
+    }));
+    let watch_queues = async {
+        for _ in 0..16 {
+            sleep(SECOND / 2).await;
+            let report = fixture.context().report(Wanted::default().diagnostics()).await;
+            let queues = report.diagnostics.unwrap().admission.unwrap().queues;
+            assert_eq!(queues.iter().filter(|queue| queue.method == "add").count(), 1, "{queues:?}");
+        }
+    };
+    tokio::join!(flood.open_loop(35.0, watch_queues), first_calls);
+}
+
 #[tokio::test(start_paused = true)]
 async fn first_read_passes_a_batch_with_a_long_timeout() {
     let fixture = Fixture::start(SLOW_LOADS).await;
