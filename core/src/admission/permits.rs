@@ -115,11 +115,6 @@ impl Permits {
         if (self.in_flight as f32) < NEARLY * share { share as usize } else { 0 }
     }
 
-    /// Whether it holds fewer than 1.5 times the permits of an idle queue.
-    pub(super) const fn is_near_floor(&self) -> bool {
-        self.in_flight < FLOOR * 3 / 2
-    }
-
     /// Raises a target for the baseline.
     #[inline]
     pub(super) fn target(&self, wanted: Micros, is_read: bool, window: &Window) -> Micros {

@@ -487,13 +487,13 @@ impl<T> Queue<T> {
     ///
     /// The latency of a commit that has waited for a stall or a lock predicts nothing. Nor does one far above the
     /// target, because the window shrinks after it. So it counts as at most 1.5 times the target. That limit does not
-    /// apply in a flood if the queue has too few permits to shrink.
+    /// apply in a flood if the window is too small to shrink.
     fn has_waited_too_long(&self, now: Micros, waiter: &Waiter<T>, window: &Window) -> bool {
         let latency = self.permits.last_commit;
         let pause = window.baseline.pause_since(waiter.since.min(now - latency));
         let is_queueing = self.is_congested(now) && 2 * pause < latency;
         let target = self.permits.target(target_of(self.permits.timeout), false, window);
-        let will_persist = self.permits.is_near_floor() && window.baseline.calls_exceed_capacity();
+        let will_persist = window.is_near_floor(now) && window.baseline.calls_exceed_capacity();
         let predicted = if will_persist { latency } else { latency.min(target * 3 / 2) };
         let is_late = |deadline: Deadline| deadline.is_closer_than(now, predicted);
         let newest_has_time = || self.waiters.fresh().next_back().is_some_and(|it| !it.deadline.is_some_and(is_late));

@@ -62,6 +62,11 @@ impl Window {
         floor_for(period) + self.for_calls.returned_in(now, period)
     }
 
+    /// Whether the floor is more than half of its size.
+    pub(super) fn is_near_floor(&self, now: Micros) -> bool {
+        self.size(now) < 2.0 * FLOOR as f32
+    }
+
     #[inline]
     pub(super) fn has_room(&self, now: Micros, class: Class) -> bool {
         let held = self.held_rows();
