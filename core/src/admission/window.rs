@@ -64,7 +64,7 @@ impl Window {
 
     /// Whether the floor is more than half of its size.
     pub(super) fn is_near_floor(&self, now: Micros) -> bool {
-        self.size(now) < 2.0 * FLOOR as f32
+        self.size(now) < 2.0 * floor_for(self.allowed_latency(Class::Call, LONG_TIMEOUT))
     }
 
     #[inline]
